@@ -14,8 +14,6 @@ upgrade() {
     for n in "${workstations[@]}"; do check "m$n installs the package" install_on "$n"; done
     upgrade_to quorate "${nodes[@]}"
     expect_idle_up alice
-    expect "and is not recorded before finalizing" said alice 'not recorded.*finalize'
-    check "the upgrade is finalized" quorate upgrade finalize
     expect "no container has changed" same "$before" container_ids .
 }
 
@@ -24,7 +22,7 @@ adoption() {
     database=$(container_ids '^(db|migrate)$') claims=$(volumes)
     change bob adopted
     expect "bob deploys a change" up bob
-    expect "the history begins with what ran before" same '[[1,"Succeeded"],[2,"Succeeded"]]' releases 'map([.Number, .Outcome])'
+    expect "the history begins with the last release's deploy" same '[[1,"Succeeded"],[2,"Succeeded"],[3,"Succeeded"]]' releases 'map([.Number, .Outcome])'
     expect_running adopted
     expect "he returns to what the last release deployed" compose bob rollback 1
     expect_unchanged

@@ -58,7 +58,6 @@ pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, Snapsho
 pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, SnapshotError> {
     let SnapshotContents {
         revision,
-        cluster_version,
         pod_cidr,
         service_cidr,
         key_ids,
@@ -73,7 +72,6 @@ pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, SnapshotError> {
         service_cidr,
         key_ids,
         active_key,
-        cluster_version,
         has_volume_backups,
     })
 }

@@ -93,8 +93,6 @@ pub struct SnapshotSummary {
     pub key_ids: Vec<String>,
     /// ID of the key that encrypts new values; `None` if encryption is off.
     pub active_key: Option<String>,
-    /// Cluster version of the snapshot.
-    pub cluster_version: u32,
     /// Whether the cluster had a destination for volume backups.
     pub has_volume_backups: bool,
 }

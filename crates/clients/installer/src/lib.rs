@@ -8,8 +8,11 @@ extern crate quorate_cli;
 
 mod commands;
 mod error;
+mod files;
 mod local;
 mod machine;
+#[cfg(test)]
+mod testing;
 
 pub use commands::{CONTEXT_REFUSED, LocalCommand, MachineCommand, ManualCommand};
 pub use local::process::find as find_process;

@@ -164,12 +164,7 @@ fn remove(cluster: &LocalCluster, tree: &RemoveTreeHook) -> Result<()> {
     }
     // The cluster file goes last: until then `down` can be repeated.
     for name in [KUBECONFIG, file::FILE, ".lock"] {
-        match std::fs::remove_file(dir.join(name)) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                return Err(failed(&dir.join(name), e));
-            }
-            _ => {}
-        }
+        crate::files::remove_file(&dir.join(name))?;
     }
     match std::fs::remove_dir(dir) {
         Err(e) if e.kind() == std::io::ErrorKind::DirectoryNotEmpty => {

@@ -13,15 +13,15 @@ use quorate_cli::context::Context;
 use quorate_cli::error::{CliError, Result, is_revoked};
 use quorate_cli::local::file::{FILE, write_atomically};
 use quorate_cli::output::print;
-use quorate_client::{Client, ClusterFile, Code, v1};
+use quorate_client::{Client, ClusterFile, v1};
 use quorate_objects::duration;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::commands::purge::{purge_node, vacate};
+use crate::files::remove_file;
 use crate::machine::{
-    Directories, Installed, LEFT_MARKER, SETTINGS_FILE, Unit, empty_data_dir, keys, remove_file,
-    systemd,
+    Directories, Installed, LEFT_MARKER, SETTINGS_FILE, Unit, empty_data_dir, keys, systemd,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -157,7 +157,7 @@ impl Leave {
             // Without a quorum, the listed masters may be gone for good.
             others_remain = self.forced("remove the master", removed.await)?.is_some();
         }
-        // An agent that still runs would register its Node again in a cluster without revocation.
+        // The agent must not start pods while its containers and its Node are removed.
         machine.ensure_stopped(&[Unit::Agent, Unit::Master])?;
         if installed.has(Unit::Agent) {
             let deleted = Box::pin(delete_node(context, installed, &urls));
@@ -332,13 +332,6 @@ async fn leave_step(client: &Client, delete: bool) -> Result<Vec<String>> {
     match client.leave(delete).await {
         Ok(pods) => Ok(pods),
         Err(error) if is_revoked(&error) => Ok(Vec::new()),
-        Err(error) if [Code::Unimplemented, Code::PermissionDenied].contains(&error.code) => {
-            Err(CliError::local(format!(
-                "{}; if the masters run an older release, use `quorate drain` and `quorate delete \
-                 node` on one of them",
-                error.message
-            )))
-        }
         Err(error) => Err(error.into()),
     }
 }

@@ -1,7 +1,8 @@
-use quorate_cli::context::{Globals, Hooks, Purged};
+use quorate_cli::context::{Hooks, Purged};
 
 use super::*;
 use crate::machine::IDENTITY;
+use crate::testing::context_with;
 
 #[tokio::test]
 async fn node_is_deleted_only_after_its_unmounts() {
@@ -19,13 +20,7 @@ async fn node_is_deleted_only_after_its_unmounts() {
         clean_up_node: Box::new(|_, _| Err(io::Error::other("still mounted"))),
         ..Hooks::for_tests()
     };
-    let globals = Globals {
-        cluster: None,
-        context: None,
-        namespace: None,
-        request_timeout: Duration::from_secs(1),
-    };
-    let context = Context::new(globals, hooks, clap::Command::new("quorate"));
+    let context = context_with(hooks);
     // The machine has no certificate, so an earlier request would fail with another error.
     let error = Box::pin(delete_node(&context, &installed, &[])).await.unwrap_err();
     assert!(error.to_string().contains("still mounted"), "{error}");

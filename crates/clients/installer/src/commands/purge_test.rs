@@ -1,9 +1,9 @@
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use quorate_cli::context::{Globals, Hooks, Purged};
+use quorate_cli::context::{Hooks, Purged};
 
 use super::*;
+use crate::testing::context_with;
 
 type Asked = Arc<Mutex<Vec<(String, String, bool)>>>;
 
@@ -21,13 +21,7 @@ fn context(asked: &Asked) -> Context {
         }),
         ..Hooks::for_tests()
     };
-    let globals = Globals {
-        cluster: None,
-        context: None,
-        namespace: None,
-        request_timeout: Duration::from_secs(1),
-    };
-    Context::new(globals, hooks, clap::Command::new("quorate"))
+    context_with(hooks)
 }
 
 async fn purge(dir: &Path, asked: &Asked) -> Result<ExitCode> {

@@ -10,7 +10,7 @@ use quorate_cli::local::file;
 use quorate_cli::output::print;
 use quorate_client::{Code, v1};
 
-use crate::commands::init::{OPERATIONS_VERSION, check_host};
+use crate::commands::init::check_host;
 use crate::machine::{
     ADDRESS_CHANGED, ADVERTISE_FLAG, Directories, Installed, Machine, Settings, Unit,
     parse_advertised,
@@ -85,12 +85,6 @@ async fn move_master(context: &Context, installed: &Installed, machine: &Machine
              the new address",
         ));
     };
-    if identity.version < OPERATIONS_VERSION {
-        return Err(CliError::local(format!(
-            "a master's address can change only at cluster version {OPERATIONS_VERSION}: upgrade \
-             all masters, then run `quorate upgrade finalize`"
-        )));
-    }
     if machine.address != installed.machine.address {
         check_host(context, machine, &[Unit::Master], &[], &[]).await?;
     }

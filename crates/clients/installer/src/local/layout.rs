@@ -181,9 +181,6 @@ fn check_free(name: &str, addresses: &[SocketAddr]) -> Result<()> {
 }
 
 /// Command line of a master.
-///
-/// # Errors
-/// When a URL of the file is wrong.
 pub fn master_args(dir: &Path, spec: &ClusterSpec, master: &MasterSpec) -> Result<Vec<String>> {
     let initial: Vec<String> =
         spec.masters.iter().map(|m| format!("{}={},{}", m.name, m.url, m.peer_url)).collect();
@@ -231,9 +228,6 @@ pub fn agent_args(dir: &Path, spec: &ClusterSpec, node: &NodeSpec) -> Vec<String
 }
 
 /// Command line of the endpoint.
-///
-/// # Errors
-/// When its URL is wrong.
 pub fn endpoint_args(
     dir: &Path,
     spec: &ClusterSpec,

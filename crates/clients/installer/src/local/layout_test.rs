@@ -1,19 +1,5 @@
 use super::*;
-
-fn wanted(port_base: u16) -> ClusterOptions {
-    ClusterOptions {
-        masters: 3,
-        nodes: 2,
-        hollow: 0,
-        port_base,
-        advertise_base: None,
-        insecure: true,
-        docker: "unix:///d.sock".into(),
-        pod_cidr: None,
-        service_cidr: None,
-        rebalance_max_moves: 0,
-    }
-}
+use crate::testing::wanted;
 
 #[test]
 fn ports_and_addresses_follow_the_base() {

@@ -69,9 +69,6 @@ impl Member {
 
 impl LocalCluster {
     /// Opens a cluster that was made before.
-    ///
-    /// # Errors
-    /// When the folder has no cluster file.
     pub fn open(dir: &Path) -> Result<Self> {
         Ok(Self { dir: dir.to_owned(), spec: ClusterSpec::load(dir)? })
     }
@@ -99,9 +96,6 @@ impl LocalCluster {
 
     /// Starts a process in the background and records its id. The caller may keep the child
     /// to notice its end, or drop it: it runs on.
-    ///
-    /// # Errors
-    /// When it cannot be started or the file not be written.
     pub fn spawn(&mut self, role: Role) -> Result<Child> {
         let unknown = || CliError::local("no such process in the cluster file");
         let (args, data_dir) = match role {
@@ -131,9 +125,6 @@ impl LocalCluster {
     }
 
     /// Stops the processes, politely first. Returns the names of those that had to be killed.
-    ///
-    /// # Errors
-    /// When one cannot be stopped.
     pub async fn stop(members: &[Member]) -> Result<Vec<String>> {
         let running = members.iter().filter_map(|member| {
             let (name, data_dir) = (member.name.as_str(), member.data_dir.as_path());
@@ -163,9 +154,6 @@ pub fn default_dir() -> PathBuf {
 }
 
 /// An absolute path, as the daemons' command lines have it.
-///
-/// # Errors
-/// When the present folder is unknown.
 pub fn absolute(dir: &Path) -> Result<PathBuf> {
     // An existing folder may be reached through links: its true name is the one to compare.
     std::fs::canonicalize(dir)
@@ -174,9 +162,6 @@ pub fn absolute(dir: &Path) -> Result<PathBuf> {
 }
 
 /// Is there nothing in the folder (or no folder)?
-///
-/// # Errors
-/// When it cannot be read.
 pub fn is_empty(dir: &Path) -> Result<bool> {
     match std::fs::read_dir(dir) {
         // A lock may be left of a command that refused.

@@ -1,20 +1,10 @@
 use quorate_cli::local::file;
 
 use super::*;
+use crate::testing::wanted;
 
 fn cluster(dir: &Path) -> LocalCluster {
-    let wanted = layout::ClusterOptions {
-        masters: 1,
-        nodes: 1,
-        hollow: 0,
-        port_base: 7000,
-        advertise_base: None,
-        insecure: true,
-        docker: "unix:///none".into(),
-        pod_cidr: None,
-        service_cidr: None,
-        rebalance_max_moves: 0,
-    };
+    let wanted = layout::ClusterOptions { masters: 1, nodes: 1, ..wanted(7000) };
     LocalCluster { dir: dir.to_owned(), spec: layout::plan(dir, &wanted) }
 }
 

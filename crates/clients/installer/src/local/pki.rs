@@ -11,6 +11,7 @@ use quorate_encryption::{KEY_FILE, Keys};
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{CertificateAuthority, Profile, Tls};
 
+use crate::files::create_dir;
 use crate::local::spec::ClusterSpec;
 
 /// The CA's certificate and key files.
@@ -45,9 +46,6 @@ fn wanted(spec: &ClusterSpec) -> Vec<NamedProfile> {
 
 /// Makes `ca.crt`, `ca.key` and the `.crt` and `.key` of each role and node in `dir`, as far as
 /// they are missing.
-///
-/// # Errors
-/// When a certificate cannot be made or written.
 pub fn ensure(dir: &Path, spec: &ClusterSpec) -> Result<()> {
     let mut missing = wanted(spec);
     // Without its key nothing can be added to an authority: then all are made anew.
@@ -61,9 +59,6 @@ pub fn ensure(dir: &Path, spec: &ClusterSpec) -> Result<()> {
 }
 
 /// Replaces a node's certificate, because the cluster revokes it when the node is deleted.
-///
-/// # Errors
-/// When the CA cannot be read, or the certificate cannot be written.
 pub fn reissue_node(dir: &Path, name: &str) -> Result<()> {
     let failed = |error: &dyn std::fmt::Display| {
         CliError::local(format!("cannot reissue the certificate of node {name}: {error}"))
@@ -75,9 +70,6 @@ pub fn reissue_node(dir: &Path, name: &str) -> Result<()> {
 }
 
 /// Creates `encryption.key` in `dir`, unless it exists.
-///
-/// # Errors
-/// When no key can be generated or written.
 pub fn create_encryption_key(dir: &Path) -> Result<()> {
     let path = dir.join(KEY_FILE);
     if path.exists() {
@@ -85,7 +77,7 @@ pub fn create_encryption_key(dir: &Path) -> Result<()> {
     }
     let text = Keys::generate()
         .map_err(|error| CliError::local(format!("cannot create an encryption key: {error}")))?;
-    folder(dir)?;
+    create_dir(dir)?;
     write_atomically(&path, text.as_bytes(), 0o600)
 }
 
@@ -173,30 +165,19 @@ fn create(dir: &Path, certificates: &[NamedProfile]) -> Result<()> {
 }
 
 /// Writes `ca.crt` and `ca.key`.
-///
-/// # Errors
-/// When the disk refuses.
 pub fn write_ca(dir: &Path, authority: &CertificateAuthority) -> Result<()> {
-    folder(dir)?;
+    create_dir(dir)?;
     write_atomically(&dir.join(CA_FILES[0]), authority.certificate().as_bytes(), 0o644)?;
     write_atomically(&dir.join(CA_FILES[1]), authority.key().as_bytes(), 0o600)
 }
 
 /// Writes `NAME.crt` and `NAME.key`.
-///
-/// # Errors
-/// When the disk refuses.
 pub fn write(dir: &Path, name: &str, tls: &Tls) -> Result<()> {
     let path = dir.join(name);
-    folder(path.parent().unwrap_or(dir))?;
+    create_dir(path.parent().unwrap_or(dir))?;
     // The key comes last: its presence says that the pair is complete.
     write_atomically(&dir.join(format!("{name}.crt")), tls.cert.as_bytes(), 0o644)?;
     write_atomically(&dir.join(format!("{name}.key")), tls.key.as_bytes(), 0o600)
-}
-
-fn folder(path: &Path) -> Result<()> {
-    fs::create_dir_all(path)
-        .map_err(|e| CliError::local(format!("cannot create {}: {e}", path.display())))
 }
 
 #[cfg(test)]

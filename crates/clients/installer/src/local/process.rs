@@ -17,14 +17,11 @@ const DNS_SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Starts this very binary in the background, in a process group of its own, so that neither
 /// Ctrl-C nor the end of the terminal reaches it.
-///
-/// # Errors
-/// When the log cannot be opened or the process not be started.
 pub fn spawn(args: &[String], log: &Path) -> Result<Child> {
     let failed = |what: &str, e: std::io::Error| CliError::local(format!("cannot {what}: {e}"));
     let exe = std::env::current_exe().map_err(|e| failed("locate the quorate binary", e))?;
     if let Some(dir) = log.parent() {
-        fs::create_dir_all(dir).map_err(|e| failed(&format!("create {}", dir.display()), e))?;
+        crate::files::create_dir(dir)?;
     }
     let file = fs::OpenOptions::new()
         .create(true)

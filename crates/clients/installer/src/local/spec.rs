@@ -111,9 +111,6 @@ fn is_zero(number: &u32) -> bool {
 
 impl ClusterSpec {
     /// Reads the file of a cluster's folder.
-    ///
-    /// # Errors
-    /// When it is missing or not a cluster file.
     pub fn load(dir: &Path) -> Result<Self> {
         let path = dir.join(FILE);
         let text = fs::read_to_string(&path)
@@ -125,9 +122,6 @@ impl ClusterSpec {
     }
 
     /// Replaces the file atomically: readers see the old or the new one.
-    ///
-    /// # Errors
-    /// When it cannot be written.
     pub fn save(&self, dir: &Path) -> Result<()> {
         let text = serde_json::to_string_pretty(self)? + "\n";
         write_atomically(&dir.join(FILE), text.as_bytes(), 0o644)

@@ -10,7 +10,8 @@ use quorate_pki::{
     CertificateAuthority, CertificateError, Profile, Tls, USER_LIFETIME, save_bundle,
 };
 
-use super::{Machine, create_dir, remove_file};
+use super::Machine;
+use crate::files::{create_dir, remove_file};
 
 impl Machine {
     /// The CA whose files somebody has put here, or a new one.
@@ -38,9 +39,6 @@ impl Machine {
 
     /// Writes the CA, and new certificates for the master, the administrator and monitoring.
     /// `service` is where pods reach masters. Without a `lifetime` all are long-lived.
-    ///
-    /// # Errors
-    /// When one cannot be made or written.
     pub fn write_master_pki(
         &self,
         authority: &CertificateAuthority,
@@ -67,9 +65,6 @@ impl Machine {
     }
 
     /// Writes the CA bundle and the certificate of the node with this name.
-    ///
-    /// # Errors
-    /// When they cannot be written.
     pub fn write_node_pki(&self, node: &str, tls: &Tls) -> Result<()> {
         let dir = self.pki();
         create_dir(&dir)?;

@@ -9,7 +9,8 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::local::file::write_atomically;
 use serde::Deserialize;
 
-use super::{Machine, SETTINGS_FILE, Unit, create_dir, remove_file};
+use super::{Machine, SETTINGS_FILE, Unit};
+use crate::files::{create_dir, remove_file};
 use crate::local::process;
 
 /// Says whose a data directory is.
@@ -54,9 +55,6 @@ impl Machine {
     }
 
     /// Whose a unit's data directory is; `None` if it has not been used.
-    ///
-    /// # Errors
-    /// When that cannot be read.
     pub fn identity(&self, unit: Unit) -> Result<Option<Identity>> {
         let path = self.data_dir(unit).join(IDENTITY);
         let read = fs::read(&path)
@@ -82,9 +80,6 @@ impl Machine {
     }
 
     /// Puts an empty file into the master's data directory.
-    ///
-    /// # Errors
-    /// When it cannot be written.
     pub fn mark_master_data(&self, marker: &str) -> Result<()> {
         let dir = self.data_dir(Unit::Master);
         create_dir(&dir)?;
@@ -93,9 +88,6 @@ impl Machine {
 
     /// Whether an earlier `init` has prepared the master's data directory for a cluster that never
     /// came to exist.
-    ///
-    /// # Errors
-    /// When the directory cannot be read.
     pub fn has_unfinished_init(&self) -> Result<bool> {
         let dir = self.data_dir(Unit::Master);
         let marked = [FOUNDING_PERMIT, RESTORED_MARKER].iter().any(|file| dir.join(file).exists());
@@ -104,9 +96,6 @@ impl Machine {
 
     /// Removes the settings and data of an [unfinished](Self::has_unfinished_init) `init`, whose
     /// processes must be stopped. The CA and the encryption key stay: they may be the operator's.
-    ///
-    /// # Errors
-    /// When the disk refuses.
     pub fn undo_unfinished_init(&self, context: &Context) -> Result<()> {
         let settings = self.config.join(SETTINGS_FILE);
         if settings.exists() {
@@ -153,9 +142,6 @@ impl Machine {
 
 /// Empties a data directory, if it exists. The directory itself stays, as it may be a mount point.
 /// [`IDENTITY`] goes last, so that this can be repeated.
-///
-/// # Errors
-/// When the disk refuses.
 pub fn empty_data_dir(context: &Context, dir: &Path) -> Result<()> {
     let empty = || -> io::Result<()> {
         for entry in fs::read_dir(dir)? {

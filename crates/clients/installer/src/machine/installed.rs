@@ -31,9 +31,6 @@ pub struct Directories {
 
 impl Directories {
     /// What is set up in them, if anything. systemd manages it if it has a unit for it.
-    ///
-    /// # Errors
-    /// When the settings cannot be read.
     pub fn installed(&self) -> Result<Option<Installed>> {
         let start = self.config_dir == Path::new(CONFIG_DIR)
             && self.data_dir == Path::new(DATA_DIR)
@@ -121,9 +118,6 @@ impl Installed {
     }
 
     /// A client of the masters at `urls` that presents the certificate with this file name.
-    ///
-    /// # Errors
-    /// When the certificate cannot be read.
     pub fn client(&self, context: &Context, file: &str, urls: Vec<String>) -> Result<Client> {
         let tls = Some(Tls::load(&self.machine.pki(), file)?);
         let options = ClientOptions { timeout: context.timeout(), tls, ..ClientOptions::default() };

@@ -8,7 +8,7 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::local::file::write_atomically;
 use quorate_encryption::{EncryptionError, KEY_FILE, Keys};
 
-use super::create_dir;
+use crate::files::create_dir;
 
 /// Makes `keys` the content of the key file in `pki`; `None` leaves no key file. A file with other
 /// keys is kept under another name.

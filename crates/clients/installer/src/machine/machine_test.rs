@@ -2,6 +2,7 @@ use quorate_encryption::{KEY_FILE, Keys};
 use quorate_pki::{CertificateAuthority, NODE_LIFETIME, Tls};
 
 use super::*;
+use crate::files::create_dir;
 
 fn machine(dir: &Path) -> Machine {
     Machine {
@@ -223,12 +224,9 @@ fn suggested_commands_name_directories_that_are_not_the_default() {
 }
 
 #[test]
-fn member_flags_need_cluster_version_4() {
-    let plain = machine(Path::new("/unused"));
-    assert!(plain.check_cluster_version(0).is_ok());
-    let zoned = Machine { member_options: vec!["--zone=a".into()], ..plain };
-    assert!(zoned.check_cluster_version(3).unwrap_err().message().contains("--zone=a"));
-    assert!(zoned.check_cluster_version(4).is_ok());
+fn a_zone_is_checked_and_passed_to_the_master() {
+    let zoned =
+        Machine { member_options: vec!["--zone=a".into()], ..machine(Path::new("/unused")) };
     assert_eq!(zoned.master_options(), ["--join", "--zone=a"]);
     assert!(parse_zone("").is_err() && parse_zone("a b").is_err());
 }

@@ -11,10 +11,10 @@ pub mod sandbox;
 mod settings;
 pub mod systemd;
 
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
 
 use clap::Args;
 use quorate_cli::error::{CliError, Result};
@@ -28,6 +28,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::error::FlagError;
+use crate::files::remove_file;
 pub use certificates::certificate_error;
 pub use data::{
     ADDRESS_CHANGED, FOUNDING_PERMIT, IDENTITY, LOCK, REHEARSAL_MARKER, REMOVED_MARKER,
@@ -51,8 +52,6 @@ pub(crate) const PEER_PORT: u16 = 7101;
 pub(crate) const ADVERTISE_FLAG: &str = "--advertise-address";
 /// The master's flag that makes a learner a standby.
 pub(crate) const STANDBY_FLAG: &str = "--standby";
-/// The cluster version from which masters have zones and priorities, and can be standbys.
-const MEMBER_OPTIONS_VERSION: u32 = 4;
 /// The local API load balancer's URL, as in the agent's unit.
 const ENDPOINT_URL: &str = "https://127.0.0.1:7000";
 /// How long a newly started master may take to report a leader.
@@ -104,9 +103,6 @@ pub struct MachineArgs {
 
 impl MachineArgs {
     /// What `init` or `join` has set up in these directories, if anything.
-    ///
-    /// # Errors
-    /// When the settings cannot be read.
     pub fn installed(&self) -> Result<Option<Installed>> {
         Installed::load(&self.config_dir, &self.data_dir, !self.no_start)
     }
@@ -142,7 +138,7 @@ pub fn parse_advertised(text: &str) -> Result<Ipv4Addr, FlagError> {
     }
 }
 
-/// A name that masters and nodes may have; it becomes a folder's, too.
+/// A name that masters and nodes may have; it also names a directory.
 pub fn parse_name(text: &str) -> Result<String, FlagError> {
     dns1123_subdomain(text).map(|()| text.to_owned()).map_err(FlagError::Name)
 }
@@ -182,9 +178,6 @@ pub struct Machine {
 impl Machine {
     /// The machine that the flags describe. Without `--name` or `--advertise-address` it keeps
     /// those that it has in its cluster.
-    ///
-    /// # Errors
-    /// When it has no valid name.
     pub fn new(args: MachineArgs, installed: Option<&Installed>) -> Result<Self> {
         let (agent_options, member_options) = (args.agent_options(), args.member_options());
         let earlier = installed.and_then(|found| found.machine.nat_address);
@@ -215,25 +208,8 @@ impl Machine {
     }
 
     /// Checks that systemd can be used, if it is to run the units.
-    ///
-    /// # Errors
-    /// What is missing.
     pub fn check_systemd(&self) -> Result<()> {
         if self.start { systemd::check() } else { Ok(()) }
-    }
-
-    /// Checks that a cluster of this version can honour its master's flags.
-    ///
-    /// # Errors
-    /// The first flag that it cannot.
-    pub fn check_cluster_version(&self, version: u32) -> Result<()> {
-        match self.member_options.first() {
-            Some(option) if version < MEMBER_OPTIONS_VERSION => Err(CliError::local(format!(
-                "{option} needs cluster version {MEMBER_OPTIONS_VERSION}: omit it until all \
-                 masters are upgraded and `quorate upgrade finalize` has run"
-            ))),
-            _ => Ok(()),
-        }
     }
 
     /// Whether its master joins as a standby.
@@ -304,9 +280,6 @@ impl Machine {
 
     /// Writes the file by which the CLI finds the cluster on this machine. The agent's `endpoint`
     /// leads to a live master even when all of today's are gone.
-    ///
-    /// # Errors
-    /// When it cannot be written.
     pub fn write_cluster_file(
         &self,
         cluster_id: &str,
@@ -327,9 +300,6 @@ impl Machine {
 
     /// Saves the settings, which marks this machine as part of the cluster. Then starts `units` and
     /// waits for them, or prints their commands.
-    ///
-    /// # Errors
-    /// When the file cannot be written, or a unit does not start.
     pub async fn launch(&self, settings: &Settings, units: &[Unit]) -> Result<()> {
         if !self.config.join(SETTINGS_FILE).exists() {
             // `leave` removes it after the settings, and may have been interrupted in between.
@@ -377,9 +347,6 @@ impl Machine {
     }
 
     /// Stops a unit, if systemd runs it.
-    ///
-    /// # Errors
-    /// When systemd refuses.
     pub fn stop(&self, unit: Unit) -> Result<()> {
         if self.start { systemd::stop(unit) } else { Ok(()) }
     }
@@ -436,26 +403,8 @@ pub fn has_installed_master(pki: &Path) -> bool {
     pki.join("master.crt").exists() && pki.join("..").join(SETTINGS_FILE).exists()
 }
 
-/// Removes a file, if it exists.
-///
-/// # Errors
-/// When the disk refuses; the message names the file.
-pub fn remove_file(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(CliError::local(format!("cannot remove {}: {error}", path.display())))
-        }
-        _ => Ok(()),
-    }
-}
-
 fn shell_path(path: &Path) -> String {
     systemd::quoted(&path.to_string_lossy())
-}
-
-fn create_dir(path: &Path) -> Result<()> {
-    fs::create_dir_all(path)
-        .map_err(|error| CliError::local(format!("cannot create {}: {error}", path.display())))
 }
 
 fn host_name() -> Result<String> {

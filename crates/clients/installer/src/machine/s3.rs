@@ -5,7 +5,8 @@ use std::path::Path;
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::s3::{S3Variables, environment, select};
 
-use super::{Machine, Settings, create_dir};
+use super::{Machine, Settings};
+use crate::files::create_dir;
 
 /// The master's environment file for credentials, next to `machine.env`.
 pub const SECRETS_FILE: &str = "secrets.env";
@@ -28,7 +29,7 @@ fn store(path: &Path, variables: &[(String, String)]) -> Result<bool> {
     if !has(variables, ACCESS_KEY) || stored(path)?.is_some() {
         return Ok(false);
     }
-    let mut file = Settings::load_file(path)?.unwrap_or_else(Settings::empty);
+    let mut file = Settings::load_file(path)?.unwrap_or_else(|| Settings::parse(""));
     for (name, value) in variables {
         let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !is_name || !name.starts_with("AWS_") || value.contains(['\n', '\r']) {
@@ -44,17 +45,11 @@ fn store(path: &Path, variables: &[(String, String)]) -> Result<bool> {
 
 impl Machine {
     /// The variables of `secrets.env`, which the master will use, or else those of this process.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn s3_variables(&self) -> Result<S3Variables> {
         Ok(stored(&self.config.join(SECRETS_FILE))?.unwrap_or_else(environment))
     }
 
     /// Gives the master these variables, unless `secrets.env` has an access key of its own.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn install_s3_variables(&self, variables: &[(String, String)]) -> Result<()> {
         if variables.is_empty() {
             return Ok(());

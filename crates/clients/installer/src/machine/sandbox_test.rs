@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::*;
 
 /// Judges a script under the master's unit and a drop-in. It fails if `breaks` the last assignment of

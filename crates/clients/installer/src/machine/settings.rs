@@ -30,33 +30,25 @@ impl Default for Settings {
 
 impl Settings {
     /// Reads the file in `config`; `None` if there is none.
-    ///
-    /// # Errors
-    /// When it cannot be read.
     pub fn load(config: &Path) -> Result<Option<Self>> {
         Self::load_file(&config.join(SETTINGS_FILE))
     }
 
-    /// An environment file without any line.
-    pub(super) fn empty() -> Self {
-        Self(Vec::new())
+    /// The settings in the text of an environment file.
+    pub fn parse(text: &str) -> Self {
+        Self(text.replace("\\\n", "").lines().map(str::to_owned).collect())
     }
 
     /// Reads any environment file; `None` if there is none.
     pub(super) fn load_file(path: &Path) -> Result<Option<Self>> {
         match fs::read_to_string(path) {
-            Ok(text) => {
-                Ok(Some(Self(text.replace("\\\n", "").lines().map(str::to_owned).collect())))
-            }
+            Ok(text) => Ok(Some(Self::parse(&text))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(CliError::local(format!("cannot read {}: {error}", path.display()))),
         }
     }
 
     /// Writes the file in `config`.
-    ///
-    /// # Errors
-    /// When the disk refuses.
     pub fn save(&self, config: &Path) -> Result<()> {
         self.save_file(&config.join(SETTINGS_FILE), 0o644)
     }
@@ -66,11 +58,18 @@ impl Settings {
         write_atomically(path, text.as_bytes(), mode)
     }
 
+    /// All assignments, in order.
+    pub fn assignments(&self) -> impl Iterator<Item = (&str, String)> {
+        self.0
+            .iter()
+            .filter_map(|line| assignment(line))
+            .map(|(name, value)| (name, unquote(value)))
+    }
+
     /// All variables. Of two with one name the last counts.
     #[must_use]
     pub fn variables(&self) -> BTreeMap<&str, String> {
-        let assignments = self.0.iter().filter_map(|line| assignment(line));
-        assignments.map(|(name, value)| (name, unquote(value))).collect()
+        self.assignments().collect()
     }
 
     /// A variable's value; empty if it is not set.

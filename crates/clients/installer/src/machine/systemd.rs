@@ -12,6 +12,7 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::local::file::write_atomically;
 
 use super::settings::{KEY_COMMAND, Settings};
+use crate::files;
 
 /// Where the units expect this very binary.
 const BINARY: &str = "/usr/local/bin/quorate";
@@ -107,9 +108,6 @@ impl Unit {
 
     /// The command that systemd would run with these settings, for a shell: with this binary, and with
     /// other `folders` in the place of the usual ones.
-    ///
-    /// # Errors
-    /// When it is unknown where this binary is.
     pub fn command(self, settings: &Settings, folders: &[(&str, &Path)]) -> Result<String> {
         let variables = settings.variables();
         let own = std::env::current_exe()?;
@@ -152,9 +150,6 @@ pub fn quoted(word: &str) -> String {
 }
 
 /// Can systemd start something here?
-///
-/// # Errors
-/// What is missing.
 pub fn check() -> Result<()> {
     if !Path::new(SYSTEMD_RUNTIME_DIR).exists() {
         let text = "systemd is not running; pass --no-start to print the commands instead";
@@ -168,16 +163,13 @@ pub fn check() -> Result<()> {
 
 /// Starts the units, now and at every boot. Installs them and this binary first, unless both are the
 /// Debian package's, which must stay upgradable by dpkg.
-///
-/// # Errors
-/// When that is refused.
 pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
     let packaged = std::env::current_exe()? == Path::new(PACKAGED_BINARY)
         && units.iter().all(|unit| unit.file(PACKAGED_UNIT_DIR).exists());
     if !packaged {
         install_binary()?;
         let path = Path::new(NEEDRESTART_FILE);
-        super::create_dir(path.parent().unwrap_or(path))?;
+        files::create_dir(path.parent().unwrap_or(path))?;
         write_atomically(path, NEEDRESTART_TEXT.as_bytes(), 0o644)?;
     }
     for unit in units {
@@ -291,26 +283,20 @@ fn install_binary() -> Result<()> {
 }
 
 /// Stops a unit, if it is installed, and waits for that.
-///
-/// # Errors
-/// When systemd refuses.
 pub fn stop(unit: Unit) -> Result<()> {
     if unit.is_installed() { run(&["systemctl", "stop", unit.name()]) } else { Ok(()) }
 }
 
 /// Disables both units, which must be stopped, and removes the unit files that [`start`] wrote.
-///
-/// # Errors
-/// When systemd or the disk refuses.
 pub fn uninstall() -> Result<()> {
     // A machine that was set up by release 0.2 may lack it.
     let _ = run(&["systemctl", "stop", SHUTDOWN_UNIT]);
     for unit in [Unit::Agent, Unit::Master].into_iter().filter(|unit| unit.is_installed()) {
         run(&["systemctl", "disable", unit.name()])?;
-        super::remove_file(&unit.file(UNIT_DIR))?;
+        files::remove_file(&unit.file(UNIT_DIR))?;
     }
-    super::remove_file(&Path::new(UNIT_DIR).join(SHUTDOWN_UNIT))?;
-    super::remove_file(Path::new(NEEDRESTART_FILE))?;
+    files::remove_file(&Path::new(UNIT_DIR).join(SHUTDOWN_UNIT))?;
+    files::remove_file(Path::new(NEEDRESTART_FILE))?;
     run(&["systemctl", "daemon-reload"])
 }
 
@@ -334,9 +320,6 @@ pub(super) fn master_user() -> Result<User> {
 }
 
 /// Makes the master's user the owner of a directory tree.
-///
-/// # Errors
-/// When the user cannot be created, or the disk refuses.
 pub fn give_to_master(dir: &Path) -> Result<()> {
     let user = master_user()?;
     // The directory itself may be a link to another disk; links inside it are not followed.

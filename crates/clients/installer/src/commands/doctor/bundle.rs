@@ -78,7 +78,7 @@ struct Bundle {
 /// Collects the bundle and writes it to a new file, readable by its owner only.
 pub async fn write(path: &Path, diagnosis: &Diagnosis, version: &str) -> Result<()> {
     let mut bundle = Bundle::of(diagnosis, version)?;
-    if diagnosis.installation.is_some() {
+    if diagnosis.installed.is_some() {
         Box::pin(bundle.add_journals()).await;
     }
     if let (Some(file), Some(report)) = (&diagnosis.cluster, &diagnosis.report) {
@@ -99,8 +99,8 @@ impl Bundle {
     fn of(diagnosis: &Diagnosis, version: &str) -> Result<Self> {
         let mut bundle = Self::default();
         // First, because it tells the redactor which values are private.
-        if let Some(installation) = &diagnosis.installation {
-            let settings = bundle.redactor.settings(&installation.settings);
+        if let Some(installed) = &diagnosis.installed {
+            let settings = bundle.redactor.settings(&installed.settings);
             bundle.add_text("machine.env", &settings);
         }
         let kernel = fs::read_to_string("/proc/version").unwrap_or_default();

@@ -3,8 +3,8 @@ use std::io::Read as _;
 use flate2::read::GzDecoder;
 use quorate_client::MasterEntry;
 
-use super::super::installation::Installation;
 use super::*;
+use crate::machine::Installed;
 
 const SECRET: &str = "marker-of-a-secret";
 
@@ -29,7 +29,7 @@ fn the_archive_holds_no_secret_of_the_machine() {
     let data_dir = dir.path().join("data");
     let masters = vec![MasterEntry { name: "m1".into(), data_dir, ..MasterEntry::default() }];
     let diagnosis = Diagnosis {
-        installation: Installation::load(dir.path()).unwrap(),
+        installed: Installed::load(dir.path(), dir.path(), false).unwrap(),
         cluster: Some(ClusterFile { masters, folder: dir.path().into(), ..ClusterFile::default() }),
         report: Some(Report { warnings: vec![log], ..Report::default() }),
         findings: Vec::new(),

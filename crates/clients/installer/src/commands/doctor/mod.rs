@@ -16,7 +16,7 @@ mod sandbox;
 mod system;
 
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
@@ -31,7 +31,6 @@ use quorate_objects::time;
 use crate::local::docker;
 use crate::machine::{CONFIG_DIR, DATA_DIR, Installed, Settings, Unit};
 use finding::{Finding, Level};
-use installation::Installation;
 pub(crate) use pod_network::check_wireguard;
 
 /// The default pod and Service CIDRs of `init` and of a master.
@@ -183,16 +182,13 @@ async fn check_membership(
 #[derive(Default)]
 struct Diagnosis {
     findings: Vec<Finding>,
-    installation: Option<Installation>,
+    installed: Option<Installed>,
     cluster: Option<ClusterFile>,
     report: Option<Report>,
 }
 
 impl Doctor {
     /// Runs the checks; the exit code is 1 if any fails.
-    ///
-    /// # Errors
-    /// When the selected cluster or the settings cannot be read, or the bundle cannot be written.
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         if let Some(path) = self.bundle.as_ref().filter(|path| path.symlink_metadata().is_ok()) {
             return Err(CliError::local(format!("--bundle: {} already exists", path.display())));
@@ -215,19 +211,22 @@ impl Doctor {
     }
 
     async fn diagnose(&self, context: &Context) -> Result<Diagnosis> {
-        let (installation, cluster) = match self.address {
+        let (installed, cluster) = match self.address {
             Some(_) => (None, None),
             None => self.locate(context)?,
         };
         let mut findings = Vec::new();
-        if let Some(installation) = &installation {
-            let plan = installation.plan(self.data_dir.clone(), cluster.as_ref());
+        if let Some(installed) = &installed {
+            let plan = installation::plan(installed, cluster.as_ref());
             findings.push(network::address(plan.address, true));
             findings.extend(network::listening(plan.address, plan.master, plan.agent).await);
-            if let Some(port) = installation.failover_port().filter(|_| plan.agent) {
+            if let Some(port) =
+                installation::failover_port(&installed.settings).filter(|_| plan.agent)
+            {
                 findings.extend(failover_proxy::check(network::ENDPOINT_PORT, port));
             }
-            findings.extend(check_host(context, &plan, &installation.docker()).await);
+            let docker = installation::docker(&installed.settings);
+            findings.extend(check_host(context, &plan, &docker).await);
         } else if let Some(file) = &cluster {
             let urls: Vec<String> = file.masters.iter().map(|master| master.url.clone()).collect();
             findings.extend(network::round_trips(&urls).await);
@@ -244,7 +243,7 @@ impl Doctor {
             let findings = check_new_machine(context, &plan).await;
             return Ok(Diagnosis { findings, ..Diagnosis::default() });
         }
-        let dir = installation.as_ref().map(|installation| &installation.dir);
+        let dir = installed.as_ref().map(|installed| &installed.machine.config);
         if let Some(dir) = dir.or(cluster.as_ref().map(|file| &file.folder)) {
             findings.extend(certificates::check(&dir.join("pki"), time::timestamp().as_second()));
         }
@@ -256,28 +255,28 @@ impl Doctor {
                 "a node has no administrator's certificate; run `quorate doctor` on a master too",
             )),
         }
-        if let Some(dir) = dir
-            && let Ok(Some(installed)) = Installed::load(dir, &self.data_dir, false)
-        {
-            Box::pin(check_membership(context, &installed, report.as_ref(), &mut findings)).await;
+        if let Some(installed) = &installed {
+            Box::pin(check_membership(context, installed, report.as_ref(), &mut findings)).await;
             let key = report.as_ref().map_or("", |report| report.encryption_key.as_str());
-            findings.extend(sandbox::check(&installed, key));
+            findings.extend(sandbox::check(installed, key));
         }
-        Ok(Diagnosis { findings, installation, cluster, report })
+        Ok(Diagnosis { findings, installed, cluster, report })
     }
 
     /// A master's machine has settings and a cluster file, a node only settings, a workstation only
     /// a cluster file, and a fresh machine neither.
-    fn locate(&self, context: &Context) -> Result<(Option<Installation>, Option<ClusterFile>)> {
+    fn locate(&self, context: &Context) -> Result<(Option<Installed>, Option<ClusterFile>)> {
+        let load = |dir: &Path| Installed::load(dir, &self.data_dir, false);
         let selected = context.selected()?;
         let selected = selected.as_deref();
         if let Some(dir) = self.config_dir.as_deref().or(selected)
-            && let Some(installation) = Installation::load(dir)?
+            && !dir.is_file()
+            && let Some(installed) = load(dir)?
         {
             let file = selected.filter(|path| *path != dir).unwrap_or(dir);
             let is_node = file == dir && !dir.join(ClusterFile::FILE_NAME).exists();
             let cluster = if is_node { None } else { Some(ClusterFile::load(file)?) };
-            return Ok((Some(installation), cluster));
+            return Ok((Some(installed), cluster));
         }
         if let Some(dir) = &self.config_dir {
             return Err(CliError::local(format!(
@@ -286,10 +285,8 @@ impl Doctor {
             )));
         }
         match ClusterFile::discover(selected) {
-            Ok(file) => Ok((Installation::load(&file.folder)?, Some(file))),
-            Err(ClusterFileError::NoCurrent(_)) => {
-                Ok((Installation::load(CONFIG_DIR.as_ref())?, None))
-            }
+            Ok(file) => Ok((load(&file.folder)?, Some(file))),
+            Err(ClusterFileError::NoCurrent(_)) => Ok((load(Path::new(CONFIG_DIR))?, None)),
             Err(error) => Err(error.into()),
         }
     }

@@ -59,9 +59,6 @@ fn findings(nodes: &[Node], name: &str) -> Vec<Finding> {
 }
 
 /// Checks that an agent on this machine can set up WireGuard.
-///
-/// # Errors
-/// Names the missing package.
 pub(crate) fn check_wireguard() -> Result<()> {
     let missing = if !system::has_program("wg") {
         "`wg` is not installed; install the package wireguard-tools"

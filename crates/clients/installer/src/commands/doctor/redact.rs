@@ -3,6 +3,8 @@
 
 use serde_json::Value;
 
+use crate::machine::Settings;
+
 const REDACTED: &str = "[redacted]";
 /// Variables of `machine.env` whose values are kept.
 const PUBLIC_VARIABLES: [&str; 6] = ["MASTER", "NODE", "ADDRESS", "CLUSTER", "INITIAL", "MASTERS"];
@@ -49,15 +51,18 @@ pub struct Redactor {
 
 impl Redactor {
     /// Renders `machine.env` with only the allowed values, and remembers the others.
-    pub fn settings(&mut self, settings: &[(String, String)]) -> String {
+    pub fn settings(&mut self, settings: &Settings) -> String {
         let mut text = String::new();
-        for (name, value) in settings {
-            let shown = if PUBLIC_VARIABLES.contains(&name.as_str()) {
-                value.clone()
-            } else if OPTION_VARIABLES.contains(&name.as_str()) {
-                self.options(value)
+        // Any other line may continue a secret value.
+        let is_name = |c: char| c.is_ascii_uppercase() || c == '_' || c.is_ascii_digit();
+        let is_variable = |name: &str| !name.is_empty() && name.chars().all(is_name);
+        for (name, value) in settings.assignments().filter(|(name, _)| is_variable(name)) {
+            let shown = if PUBLIC_VARIABLES.contains(&name) {
+                value
+            } else if OPTION_VARIABLES.contains(&name) {
+                self.options(&value)
             } else {
-                self.withhold(value).to_owned()
+                self.withhold(&value).to_owned()
             };
             text += &format!("{name}=\"{shown}\"\n");
         }

@@ -1,4 +1,3 @@
-use super::super::installation::parse;
 use super::*;
 
 #[test]
@@ -7,7 +6,7 @@ fn only_allowed_settings_keep_their_values() {
                 MASTER_OPTIONS=\"--join --pod-cidr 10.1.0.0/16 --backup-keep=3 --new=a --other b\"";
     let mut redactor = Redactor::default();
     assert_eq!(
-        redactor.settings(&parse(text)),
+        redactor.settings(&Settings::parse(text)),
         "ADDRESS=\"192.0.2.1\"\nAWS_SECRET_ACCESS_KEY=\"[redacted]\"\nMASTER_OPTIONS=\"--join \
          --pod-cidr 10.1.0.0/16 --backup-keep=3 --new=[redacted] --other [redacted]\"\n"
     );

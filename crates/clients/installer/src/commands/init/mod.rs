@@ -34,8 +34,6 @@ const DEFAULT_POD_CIDR: &str = "10.144.0.0/16";
 const DEFAULT_SERVICE_CIDR: &str = "10.208.0.0/16";
 /// The shortest certificate lifetime that a master accepts.
 const MIN_LIFETIME: Duration = Duration::from_secs(10);
-/// The cluster version from which certificates are short-lived and a master's URLs can change.
-pub(super) const OPERATIONS_VERSION: u32 = 3;
 
 /// Arguments of `quorate init`.
 #[derive(Args, Debug)]
@@ -132,9 +130,7 @@ impl Init {
         let snapshot = self.backups.fetch(context, &machine).await?;
         let file = snapshot.as_ref().map(|snapshot| snapshot.path.as_path());
         let summary = self.inspect_snapshot(context, file)?;
-        if let Some(summary) = &summary {
-            machine.check_cluster_version(summary.cluster_version)?;
-        } else {
+        if summary.is_none() {
             let nodes = cidrs::check(self.pod_cidr, self.service_cidr)?;
             eprintln!("Pod CIDR {} has room for {nodes} node(s), and cannot change", self.pod_cidr);
         }
@@ -163,8 +159,7 @@ impl Init {
         self.backups.install(&machine)?;
         self.restore(context, &machine, file, &cluster_id, &keys).await?;
         drop(snapshot);
-        let renews = summary.is_none_or(|found| found.cluster_version >= OPERATIONS_VERSION);
-        let lifetime = renews.then(|| self.certificate_lifetime.unwrap_or(NODE_LIFETIME));
+        let lifetime = Some(self.certificate_lifetime.unwrap_or(NODE_LIFETIME));
         let service = self.service_cidr.nth(1).map(IpAddr::from);
         machine.write_master_pki(&authority, service, lifetime)?;
         let node = authority.issue(&Profile::node(&machine.name).valid_for(lifetime));

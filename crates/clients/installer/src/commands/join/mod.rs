@@ -121,9 +121,6 @@ impl Joiner<'_> {
         if machine.identity(Unit::Master)?.is_some() {
             self.check_master_data(&self.inspect().await?.cluster_id)?;
         }
-        if !machine.member_options.is_empty() {
-            machine.check_cluster_version(self.inspect().await?.cluster_version)?;
-        }
         // First, so that no member is added if the node's name is taken.
         let node = match no_agent {
             true => None,
@@ -157,33 +154,20 @@ impl Joiner<'_> {
             attempt_timeout: ATTEMPT_TIMEOUT,
             ..ClientOptions::default()
         };
-        let mut response = Box::pin(self.token.join(role, &options)).await.map_err(|mut error| {
+        Box::pin(self.token.join(role, &options)).await.map_err(|mut error| {
             if !error.tried.is_empty() {
-                error.message += "\nIf the masters have changed since the token was created, create a new one.";
+                error.message +=
+                    "\nIf the masters have changed since the token was created, create a new one.";
             }
             error
-        })?;
-        if response.ca_bundle.is_empty() {
-            response.ca_bundle.clone_from(&self.token.ca);
-        }
-        Ok(response)
+        })
     }
 
     /// Asks for the cluster's ID, masters and CA bundle, and changes nothing.
     async fn inspect(&self) -> Result<v1::JoinResponse> {
         let name = self.machine.name.clone();
         let request = v1::JoiningNode { name, inspect: true, ..v1::JoiningNode::default() };
-        self.call(JoinRole::Node(request)).await.map_err(|error| {
-            // An older master takes it for a node's request, and refuses its name or its empty CSR.
-            if error.is_already_exists() || error.message.starts_with("signing_request:") {
-                return CliError::local(format!(
-                    "this machine already belongs to a cluster, or has its data, and the masters \
-                     are too old to repair that: upgrade them, or run `{}`",
-                    self.machine.local_command("leave --force")
-                ));
-            }
-            error.into()
-        })
+        Ok(self.call(JoinRole::Node(request)).await?)
     }
 
     /// Asks for a node certificate with a new key. `master` is the master on this machine.

@@ -19,7 +19,6 @@ impl Joiner<'_> {
         let member = self.intact_member(&cluster)?;
         let rejoins = installed.has(Unit::Master) && member.is_none();
         if rejoins {
-            machine.check_cluster_version(cluster.cluster_version)?;
             self.prepare_rejoin(&cluster.cluster_id).await?;
         } else {
             check_sans(&machine.tls_sans, &installed)?;
@@ -42,7 +41,7 @@ impl Joiner<'_> {
                 settings.set_masters(&cluster.masters);
                 changed.push("has a new list of masters");
             }
-            // No agent reads its settings again, and one of release 0.1 not its certificates.
+            // The agent reads its settings only when it starts.
             if !changed.is_empty() && !units.contains(&Unit::Agent) {
                 machine.stop(Unit::Agent)?;
                 units.push(Unit::Agent);

@@ -84,8 +84,7 @@ impl Up {
             )));
         }
         let fresh = !dir.exists();
-        std::fs::create_dir_all(&dir)
-            .map_err(|e| CliError::local(format!("cannot create {}: {e}", dir.display())))?;
+        crate::files::create_dir(&dir)?;
         let dir = local::absolute(&dir)?;
         let lock = file::lock(&dir)?;
         let planned = self.plan(&dir, known, &context.hooks.subnets).await;

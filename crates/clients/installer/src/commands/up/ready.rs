@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use quorate_cli::context::list_all;
 use quorate_cli::error::{CliError, Result};
+use quorate_cli::json;
 use quorate_cli::local::kubeconfig;
 use quorate_cli::output::progress::Progress;
-use quorate_cli::{json, resource};
 use quorate_client::v1::StatusResponse;
 use quorate_client::{Client, ListOptions, Object};
+use quorate_objects::kinds;
 use tokio::time::{Instant, sleep};
 
 use crate::local::{LocalCluster, Member, Role};
@@ -168,11 +169,7 @@ impl Readiness {
             let what = format!("waiting for node {}: {why}", cluster.spec.nodes[i].name);
             Some(Blocker { what, role: Some(role) })
         };
-        let kind = match resource::by_name("nodes") {
-            Ok(kind) => kind,
-            Err(error) => return waiting(0, error.to_string()),
-        };
-        let found = match list_all(client, kind, ListOptions::default()).await {
+        let found = match list_all(client, &kinds::NODE, ListOptions::default()).await {
             Ok((_, found)) => found,
             Err(error) => return waiting(0, error.to_string()),
         };

@@ -22,6 +22,10 @@ fn docker_with(networks: &[(&str, &str)]) -> SubnetsHook {
     })
 }
 
+async fn plan(line: &str, dir: &Path, exists: bool) -> Result<LocalCluster> {
+    up(line).plan(dir, exists, &docker_with(&[])).await
+}
+
 fn free_base() -> u16 {
     use std::net::TcpListener;
     let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
@@ -36,11 +40,11 @@ async fn a_new_cluster_has_its_files() {
     let dir = tempfile::tempdir().unwrap();
     let base = free_base();
     let line = format!("up --masters 1 --nodes 0 --port-base {base}");
-    let cluster = up(&line).plan(dir.path(), false, &docker_with(&[])).await.unwrap();
+    let cluster = plan(&line, dir.path(), false).await.unwrap();
     assert_eq!(cluster.spec.masters.len(), 1);
     assert!(cluster.spec.masters[0].url.starts_with("https://"));
     assert!(dir.path().join("pki/admin.key").exists());
-    let again = up("up").plan(dir.path(), true, &docker_with(&[])).await.unwrap();
+    let again = plan("up", dir.path(), true).await.unwrap();
     assert_eq!(again.spec, cluster.spec);
 }
 
@@ -48,10 +52,9 @@ async fn a_new_cluster_has_its_files() {
 async fn flags_that_contradict_the_cluster_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let line = format!("up --masters 1 --nodes 0 --insecure --port-base {}", free_base());
-    up(&line).plan(dir.path(), false, &docker_with(&[])).await.unwrap();
+    plan(&line, dir.path(), false).await.unwrap();
     for wrong in ["up --masters 3", "up --nodes 1", "up --pod-cidr 10.1.0.0/16"] {
-        let message =
-            up(wrong).plan(dir.path(), true, &docker_with(&[])).await.unwrap_err().to_string();
+        let message = plan(wrong, dir.path(), true).await.unwrap_err().to_string();
         assert!(message.contains("quorate down"), "{wrong}: {message}");
     }
 }
@@ -60,8 +63,7 @@ async fn flags_that_contradict_the_cluster_are_refused() {
 async fn a_missing_docker_is_found_before_anything_starts() {
     let dir = tempfile::tempdir().unwrap();
     let line = format!("up --docker unix:///none.sock --port-base {}", free_base());
-    let message =
-        up(&line).plan(dir.path(), false, &docker_with(&[])).await.unwrap_err().to_string();
+    let message = plan(&line, dir.path(), false).await.unwrap_err().to_string();
     assert!(message.contains("/none.sock") && message.contains("--nodes 0"), "{message}");
     assert!(!dir.path().join("cluster.json").exists());
 }
@@ -69,11 +71,8 @@ async fn a_missing_docker_is_found_before_anything_starts() {
 #[tokio::test]
 async fn wrong_networks_are_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let message = up("up --nodes 0 --pod-cidr 10.0.0")
-        .plan(dir.path(), false, &docker_with(&[]))
-        .await
-        .unwrap_err()
-        .to_string();
+    let message =
+        plan("up --nodes 0 --pod-cidr 10.0.0", dir.path(), false).await.unwrap_err().to_string();
     assert!(message.contains("--pod-cidr"), "{message}");
 }
 
@@ -127,7 +126,7 @@ async fn only_a_new_cluster_gets_an_encryption_key() {
         args.unwrap().contains(&key.display().to_string())
     };
     let line = format!("up --masters 1 --nodes 0 --insecure --port-base {}", free_base());
-    assert!(has_flag(up(&line).plan(dir.path(), false, &docker_with(&[])).await.unwrap()));
+    assert!(has_flag(plan(&line, dir.path(), false).await.unwrap()));
     std::fs::remove_file(&key).unwrap();
-    assert!(!has_flag(up("up").plan(dir.path(), true, &docker_with(&[])).await.unwrap()));
+    assert!(!has_flag(plan("up", dir.path(), true).await.unwrap()));
 }
