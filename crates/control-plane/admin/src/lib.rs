@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 pub mod backup;
+mod chunk_reader;
 pub mod credentials;
 pub mod encryption;
 mod error;

@@ -1,16 +1,16 @@
 //! Backup download from S3, and a check of S3 settings. Neither needs a cluster.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufReader};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use futures::StreamExt as _;
-use quorate_store::read_snapshot_file;
 use tokio::fs::{File, OpenOptions};
 use tokio::io::AsyncWriteExt as _;
 
 use super::Bucket;
 use super::name::{BackupName, EXTENSION, Stored};
+use super::upload::check_file;
 use crate::{AdminError, Result};
 
 /// Downloads the backup at `s3://BUCKET/PREFIX/NAME`, or the newest below `s3://BUCKET/PREFIX`, to
@@ -94,10 +94,7 @@ async fn receive(bucket: &Bucket, name: &str, mut file: File, path: &Path) -> Re
     }
     file.flush().await.map_err(|error| unwritable(path, &error))?;
     file.sync_all().await.map_err(|error| unwritable(path, &error))?;
-    let path = path.to_owned();
-    let check =
-        move || read_snapshot_file(BufReader::new(std::fs::File::open(path)?), |_, _, _| Ok(()));
-    let checked = quorate_host::spawn_blocking(check).await.map_err(|error| error.to_string())?;
+    let checked = check_file(path.to_owned()).await;
     let url = bucket.url_of(&name);
     checked.map_err(|error| format!("cannot use {url}: {error}; try an older backup"))?;
     Ok(bytes)

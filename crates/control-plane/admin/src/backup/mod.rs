@@ -181,14 +181,6 @@ impl Backups {
         self.options.bucket.as_ref().map(|bucket| bucket.variables().to_vec()).unwrap_or_default()
     }
 
-    /// A private directory for large temporary files, emptied when the master starts.
-    ///
-    /// # Errors
-    /// When it cannot be created.
-    pub fn scratch_dir(&self) -> Result<PathBuf> {
-        self.directory.scratch().map_err(AdminError::Failed)
-    }
-
     fn cluster_tag(&self) -> String {
         cluster_tag(&self.options.cluster_id, self.store.incarnation())
     }

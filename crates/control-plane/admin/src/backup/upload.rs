@@ -86,7 +86,7 @@ impl Backups {
 }
 
 /// Verifies the checksum of a snapshot file.
-async fn check_file(path: std::path::PathBuf) -> std::io::Result<()> {
+pub(super) async fn check_file(path: std::path::PathBuf) -> std::io::Result<()> {
     let check = move || {
         let file = std::io::BufReader::new(std::fs::File::open(path)?);
         quorate_store::read_snapshot_file(file, |_, _, _| Ok(()))

@@ -4,20 +4,19 @@
 //! retries. Compaction does not remove it: only newer requests do, so an idle cluster would keep a
 //! plaintext Secret in its state and in every snapshot.
 
-use std::io::{self, Read};
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use futures::future::try_join_all;
 use prost::Message as _;
 use quorate_encryption::{is_protected, sealed_with};
 use quorate_store::{
     Command, CommandResult, Keyspace, OpResult, REQUEST_ID_AGE_MS, REQUEST_IDS_KEPT, Store,
-    StoreError, TxnRequest, TxnResponse, read_snapshot_file,
+    TxnRequest, TxnResponse, read_snapshot_file,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
-use tokio::sync::mpsc;
 
+use crate::chunk_reader::ChunkReader;
 use crate::{AdminError, Result};
 
 /// Each round evicts up to twice [`REQUEST_IDS_KEPT`] results.
@@ -55,7 +54,7 @@ fn no_op() -> Result<Command> {
 }
 
 pub(super) async fn has_stale_values(store: &dyn Store, id: &str) -> Result<bool> {
-    let snapshot = SnapshotReader { chunks: store.snapshot().await?.chunks, chunk: Bytes::new() };
+    let snapshot = ChunkReader::new(store.snapshot().await?.chunks);
     let id = id.to_owned();
     let scan = move || {
         let mut found = false;
@@ -82,22 +81,4 @@ fn is_stale(response: &TxnResponse, id: &str) -> bool {
         }),
         _ => false,
     })
-}
-
-/// A snapshot's chunks, for a blocking thread.
-struct SnapshotReader {
-    chunks: mpsc::Receiver<Result<Bytes, StoreError>>,
-    chunk: Bytes,
-}
-
-impl Read for SnapshotReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.is_empty() {
-            let Some(chunk) = quorate_host::blocking_recv(&mut self.chunks) else { return Ok(0) };
-            self.chunk = chunk.map_err(io::Error::other)?;
-        }
-        let length = buffer.len().min(self.chunk.len());
-        self.chunk.copy_to_slice(&mut buffer[..length]);
-        Ok(length)
-    }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt as _;
 use quorate_encryption::{ACTIVE_KEY, EncryptionError, Keys, is_protected, sealed_with};
 use quorate_objects::{kinds, volume_backup};
@@ -15,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::scope::{self, POD_CIDR, SERVICE_CIDR, Values};
 use super::{Upload, task_failed};
+use crate::chunk_reader::ChunkReader;
 use crate::{AdminError, Result};
 
 /// The leader holds a snapshot's values in memory, up to this many bytes.
@@ -103,7 +103,7 @@ fn scan(
 /// Receives, verifies and decrypts a snapshot. Its history is not kept, and nothing goes to disk.
 pub(super) async fn receive(mut upload: Upload, keys: &Keys) -> Result<Snapshot> {
     let (sender, chunks) = mpsc::channel(4);
-    let reader = ChunkReader { chunks, current: Bytes::new() };
+    let reader = ChunkReader::new(chunks);
     let reading = quorate_host::spawn_blocking(move || read(reader));
     let deadline = Instant::now() + UPLOAD_TIMEOUT;
     loop {
@@ -111,7 +111,7 @@ pub(super) async fn receive(mut upload: Upload, keys: &Keys) -> Result<Snapshot>
         let timed_out = |_| AdminError::Invalid("the snapshot upload timed out".into());
         let Some(chunk) = next.map_err(timed_out)?.transpose()? else { break };
         // If the reader has stopped, its result says why.
-        if sender.send(chunk).await.is_err() {
+        if sender.send(Ok(chunk)).await.is_err() {
             break;
         }
     }
@@ -161,22 +161,4 @@ fn read(from: impl Read) -> Result<Snapshot> {
 
 fn cannot_open(error: EncryptionError) -> AdminError {
     AdminError::Precondition(format!("cannot decrypt the snapshot: {error}"))
-}
-
-/// A blocking reader of the chunks in a channel.
-struct ChunkReader {
-    chunks: mpsc::Receiver<Bytes>,
-    current: Bytes,
-}
-
-impl Read for ChunkReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.current.is_empty() {
-            let Some(chunk) = quorate_host::blocking_recv(&mut self.chunks) else { return Ok(0) };
-            self.current = chunk;
-        }
-        let length = buffer.len().min(self.current.len());
-        buffer[..length].copy_from_slice(&self.current.split_to(length));
-        Ok(length)
-    }
 }

@@ -104,7 +104,7 @@ fn judge(
     let error = own_failure(master).or_else(|| match (leader, leader_name) {
         (Some(leader), _) => replication_failure(master, leader).map(str::to_owned),
         (None, Some(name)) if name != master.name && master.probe.known().is_none() => {
-            Some("its release does not report whether it serves".to_owned())
+            Some("it has not reported whether it serves".to_owned())
         }
         (None, _) => None,
     });

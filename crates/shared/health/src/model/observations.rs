@@ -21,7 +21,7 @@ pub enum Seen<T> {
     Known(T),
     /// It failed, for this reason.
     Unknown(String),
-    /// The masters' release or the cluster version does not have it. That is not a finding.
+    /// It was not asked for, or the server does not offer it. That is not a finding.
     Unsupported,
 }
 

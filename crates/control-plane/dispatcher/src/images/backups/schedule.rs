@@ -1,4 +1,5 @@
 //! Scheduler of image backup jobs. Its timers are in memory, so a new leader checks everything.
+//! They are no Operations, because each is one repeatable call to an agent, with nothing to undo.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

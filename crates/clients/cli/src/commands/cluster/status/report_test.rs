@@ -410,7 +410,11 @@ fn backups_certificates_and_warnings_are_summarized() {
             last_backup: time,
             certificate_expires: time,
             encryption_key: "k1".into(),
-            warnings: vec!["a CA rotation is in progress".into()],
+            findings: vec![
+                quorate_health::control_plane::codes::CA_ROTATION_UNFINISHED
+                    .finding(Subject::cluster(), "rotating")
+                    .into(),
+            ],
             ..answer(name, role, 5)
         };
         master(name, Ok(status))
@@ -422,7 +426,7 @@ fn backups_certificates_and_warnings_are_summarized() {
     ]);
     assert_eq!((r.last_backup, r.certificate_expires), (Some(20), Some(10)));
     assert_eq!((r.health, r.encryption_key.as_str()), ("healthy", "k1"));
-    assert_eq!(r.warnings, ["m1, m2, m3: a CA rotation is in progress"]);
+    assert!(matches!(&r.warnings[..], [only] if only.starts_with("rotating")), "{:?}", r.warnings);
 }
 
 #[test]
