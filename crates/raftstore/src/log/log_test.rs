@@ -67,8 +67,7 @@ async fn entries_readable_before_fsync_and_after_restart() {
     let vote = Vote::new(3, 2);
     log.save_vote(&vote).await.unwrap();
     log.save_committed(Some(log_id(1, 7))).await.unwrap();
-    drop(log);
-    writer.join();
+    close((log, writer));
 
     let (mut log, _writer) = open(dir.path());
     assert_eq!(indexes(&log, 3, 100).await, (3..10).collect::<Vec<_>>());
@@ -84,8 +83,7 @@ async fn truncation_survives_restart() {
     append(&mut log, (0..10).map(|i| entry(1, i))).await;
     log.truncate_after(Some(log_id(1, 4))).await.unwrap();
     append(&mut log, (5..7).map(|i| entry(2, i))).await;
-    drop(log);
-    writer.join();
+    close((log, writer));
 
     let (mut log, _writer) = open(dir.path());
     let entries = log.reader().try_get_log_entries(..).await.unwrap();
@@ -105,8 +103,7 @@ async fn purge_removes_entries_and_survives_restart() {
     // After a snapshot is installed, the purge point may be beyond the end of the log.
     log.purge(log_id(2, 20)).await.unwrap();
     append(&mut log, [entry(2, 21)]).await;
-    drop(log);
-    writer.join();
+    close((log, writer));
 
     let (mut log, _writer) = open(dir.path());
     assert_eq!(indexes(&log, 0, 100).await, vec![21]);
@@ -149,10 +146,16 @@ async fn rejects_append_with_gap() {
     assert!(log.append([entry(1, 2)], IOFlushed::noop()).await.is_err());
 }
 
-/// Simulates a crash by copying the open database's files. Returns the copy and its WAL's path.
-fn crashed_copy(from: &Path) -> (tempfile::TempDir, PathBuf) {
+/// Simulates a crash by copying an open log with ten entries. Returns the copy and its WAL's path.
+async fn crashed_log() -> (tempfile::TempDir, PathBuf) {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, _writer) = open(dir.path());
+    log.save_vote(&Vote::new(1, 1)).await.unwrap();
+    for index in 0..10 {
+        append(&mut log, [entry(1, index)]).await;
+    }
     let copy = tempfile::tempdir().unwrap();
-    crate::tests::accidents_test::copy(&from.join("."), copy.path());
+    crate::tests::accidents_test::copy(&dir.path().join("."), copy.path());
     let is_wal = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
     let wals = std::fs::read_dir(copy.path().join("log")).unwrap().map(|file| file.unwrap().path());
     let wal = wals.filter(is_wal).max_by_key(|path| path.metadata().unwrap().len()).unwrap();
@@ -161,13 +164,7 @@ fn crashed_copy(from: &Path) -> (tempfile::TempDir, PathBuf) {
 
 #[tokio::test]
 async fn torn_tail_loses_only_last_entry() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, _writer) = open(dir.path());
-    log.save_vote(&Vote::new(1, 1)).await.unwrap();
-    for index in 0..10 {
-        append(&mut log, [entry(1, index)]).await;
-    }
-    let (copy, wal) = crashed_copy(dir.path());
+    let (copy, wal) = crashed_log().await;
     let whole = std::fs::metadata(&wal).unwrap().len();
     std::fs::OpenOptions::new().write(true).open(&wal).unwrap().set_len(whole - 7).unwrap();
     let doubt = Some(Promise { certain: Some(log_id(1, 8)), possible: Some(log_id(1, 9)) });
@@ -182,13 +179,7 @@ async fn torn_tail_loses_only_last_entry() {
 
 #[tokio::test]
 async fn mid_wal_corruption_is_damage() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, _writer) = open(dir.path());
-    log.save_vote(&Vote::new(1, 1)).await.unwrap();
-    for index in 0..10 {
-        append(&mut log, [entry(1, index)]).await;
-    }
-    let (copy, wal) = crashed_copy(dir.path());
+    let (copy, wal) = crashed_log().await;
     let mut bytes = std::fs::read(&wal).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0xff;
@@ -269,8 +260,7 @@ async fn restart_clamps_commit_index_to_log() {
     append(&mut log, (0..5).map(|i| entry(1, i))).await;
     log.save_committed(Some(log_id(1, 9))).await.unwrap();
     log.save_vote(&Vote::new(3, 2)).await.unwrap();
-    drop(log);
-    writer.join();
+    close((log, writer));
 
     let (mut log, _writer) = open(dir.path());
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(1, 4)));

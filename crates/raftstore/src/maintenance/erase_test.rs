@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_store::Store as _;
 
-use crate::tests::cluster_test::{Cluster, until};
+use crate::tests::cluster_test::{Cluster, holds};
 
 /// Has no repeated four-byte sequence, so compression leaves it unchanged.
 const MARKER: &str = "Zq7Xw2Kp9Vb4Nm6Tj1Hd8Gf3Ls5Rc0Yu";
@@ -25,21 +25,17 @@ async fn erase_removes_compacted_value_from_all_files() {
     cluster.put(leader, "k", MARKER).await.unwrap();
     cluster.equal_hashes().await;
     // The value is in the log's WAL; this also writes it to state files and a Raft snapshot.
-    cluster.on(leader, |store| async move { store.erase().await }).await.unwrap();
+    cluster.store(leader).erase().await.unwrap();
     assert!(find_marker(&cluster.data_dir(leader).join("snapshots")).is_some());
 
     let revision = cluster.put(leader, "k", "new").await.unwrap();
-    let compact = |store: std::sync::Arc<crate::RaftStore>| async move {
-        store.compact(revision, false).await
-    };
-    cluster.on(leader, compact).await.unwrap();
+    cluster.store(leader).compact(revision, false).await.unwrap();
     for i in cluster.alive() {
         assert_eq!(cluster.get(i, "k").await.as_deref(), Some("new"));
         assert!(find_marker(&cluster.data_dir(i)).is_some());
-        cluster.on(i, |store| async move { store.erase().await }).await.unwrap();
+        cluster.store(i).erase().await.unwrap();
         // RocksDB may unlink a replaced file on a background thread.
-        let erased = async || find_marker(&cluster.data_dir(i)).is_none().then_some(());
-        until("no file has the value", erased).await;
+        holds("no file has the value", || find_marker(&cluster.data_dir(i)).is_none()).await;
     }
 
     let follower = cluster.other_than(leader);

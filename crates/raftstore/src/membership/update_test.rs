@@ -3,11 +3,11 @@
 use quorate_store::{Member, Store as _, StoreError};
 
 use super::MOVED;
-use crate::tests::cluster_test::{Cluster, free_address, until};
+use crate::tests::cluster_test::{Cluster, free_address, holds};
 
 async fn update(cluster: &Cluster, via: usize, id: u64, url: &str) -> Result<Member, StoreError> {
     let url = url.to_owned();
-    cluster.on(via, |store| async move { store.member_update(id, url, String::new()).await }).await
+    cluster.store(via).member_update(id, url, String::new()).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,17 +43,16 @@ async fn single_master_publishes_new_address() {
     cluster.nodes.truncate(1);
     cluster.restart(0).await;
     cluster.leader().await;
-    cluster.on(0, |store| async move { store.shutdown().await }).await;
-    cluster.kill(0);
+    cluster.shut_down(0).await;
 
     let url = format!("http://{}", free_address());
     cluster.members[0].peer_url.clone_from(&url);
     let marker = cluster.data_dir(0).join(MOVED);
     std::fs::write(&marker, "").unwrap();
     cluster.restart(0).await;
-    until("the new URL is published", async || {
+    holds("the new URL is published", || {
         let members = cluster.store(0).status().members;
-        (members.iter().any(|m| m.member.peer_url == url) && !marker.exists()).then_some(())
+        members.iter().any(|m| m.member.peer_url == url) && !marker.exists()
     })
     .await;
     cluster.stop().await;

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::options::PeerListen;
-use crate::tests::cluster_test::{Cluster, until};
+use crate::tests::cluster_test::{Cluster, holds, until};
 
 /// Listening sockets by member name.
 type Ports = Arc<Mutex<HashMap<String, TcpListener>>>;
@@ -34,7 +34,7 @@ async fn more_beacons(cluster: &Cluster, leader: usize, count: u64) {
         let peers = Arc::clone(&cluster.store(follower).peers);
         let received = || peers.peers.lock().get(&id).map_or(0, |peer| peer.beacons.load(Relaxed));
         let wanted = received() + count;
-        until("beacons", async || (received() >= wanted).then_some(())).await;
+        holds("beacons", || received() >= wanted).await;
     }
 }
 
@@ -67,8 +67,7 @@ async fn busy_leader_is_not_replaced_early() {
     let blockers: Vec<_> = (0..8).map(block).collect();
     more_beacons(&cluster, leader, 3).await;
     let followers: Vec<_> = (0..3).filter(|i| *i != leader).map(|i| cluster.store(i)).collect();
-    until("an election", async || followers.iter().any(|it| it.raft.is_leader()).then_some(()))
-        .await;
+    holds("an election", || followers.iter().any(|it| it.raft.is_leader())).await;
     assert!(!followers.iter().any(|store| store.peers.ignores_lease(term + 1)));
     drop((blockers, followers));
     cluster.stop().await;

@@ -53,10 +53,9 @@ async fn leader_read_needs_one_live_follower() {
         cluster.restart(follower).await;
     }
     for follower in followers {
-        cluster.on(follower, |store| async move { store.shutdown().await }).await;
-        cluster.kill(follower);
+        cluster.shut_down(follower).await;
     }
-    let alone = cluster.on(leader, |store| async move { store.read_revision().await }).await;
+    let alone = cluster.store(leader).read_revision().await;
     assert!(matches!(alone, Err(StoreError::Unavailable { .. })), "{alone:?}");
     cluster.kill(leader);
 }

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::RaftStore;
-use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
+use crate::tests::cluster_test::{Cluster, holds, until};
 
 /// Runs a recovery, retrying until the killed members' threads have released their ports and locks.
 async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor, RaftStoreError> {
@@ -45,11 +45,10 @@ async fn recovered_survivor_keeps_log_and_accepts_members() {
     cluster.restart(survivor).await;
     assert_eq!(cluster.get(survivor, "last").await.as_deref(), Some("acknowledged"));
     let new = cluster.one_more("http");
-    cluster.on(survivor, |store| async move { store.member_add(new).await }).await.unwrap();
+    cluster.store(survivor).member_add(new).await.unwrap();
     cluster.restart(3).await;
     cluster.promote(3).await;
-    until("two voters", async || (cluster.store(3).raft.voter_ids().count() == 2).then_some(()))
-        .await;
+    holds("two voters", || cluster.store(3).raft.voter_ids().count() == 2).await;
     cluster.put(3, "next", "v").await.unwrap();
     assert_eq!(cluster.get(3, "last").await.as_deref(), Some("acknowledged"));
     cluster.equal_hashes().await;
@@ -61,8 +60,7 @@ async fn recovery_skips_past_lost_terms_and_revisions() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (survivor, _) = cluster.leader().await;
     cluster.put(survivor, "k", "kept").await.unwrap();
-    cluster.on(survivor, |store| async move { store.shutdown().await }).await;
-    cluster.kill(survivor);
+    cluster.shut_down(survivor).await;
     let (leader, term) = cluster.leader().await;
     let heard = cluster.put(leader, "k", "lost").await.unwrap();
     cluster.alive().into_iter().for_each(|i| cluster.kill(i));
@@ -89,8 +87,7 @@ async fn returning_old_majority_is_fenced_off() {
     cluster.put(cluster.leader().await.0, "last", "of the lost").await.unwrap();
     cluster.restart(survivor).await;
     for i in lost {
-        let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
-        assert!(reason.contains("was removed"), "{reason}");
+        cluster.fails(i, "was removed").await;
         // Had their Raft messages been accepted, the response would have revealed the new term.
         assert!(cluster.store(i).raft_metrics().current_term < SKIPPED_TERMS);
         cluster.kill(i);

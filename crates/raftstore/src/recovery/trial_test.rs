@@ -12,11 +12,8 @@ async fn trial_restore_verifies_hash_and_values() {
     }
     let store = cluster.store(leader);
     store.compact(store.status().revision - 1, false).await.unwrap();
-    let (mut snapshot, mut content) = (store.snapshot().await.unwrap(), Vec::new());
-    while let Some(chunk) = snapshot.chunks.recv().await {
-        content.extend_from_slice(&chunk.unwrap());
-    }
-    let live = store.hash_kv(snapshot.revision).await.unwrap();
+    let (revision, content) = cluster.snapshot(leader).await;
+    let live = store.hash_kv(revision).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     let restore = |scratch: &str, expected: &[u8]| {

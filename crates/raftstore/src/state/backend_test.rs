@@ -7,7 +7,7 @@ use quorate_store::{
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use super::*;
-use crate::tests::cluster_test::until;
+use crate::tests::cluster_test::holds;
 
 fn open(dir: &Path) -> RocksBackend {
     RocksBackend::open(dir, &Cache::new_lru_cache(1 << 20)).unwrap()
@@ -145,10 +145,10 @@ async fn repeated_scans_trigger_tombstone_compaction() {
     let read =
         || passed_over(|| assert_eq!(keys(&backend.view(), "", None, Direction::Forward), "az"));
     assert_eq!(read(), 3 * TOMBSTONE_COMPACTION_TRIGGER as u64);
-    until("the deleted keys are gone", async || {
+    holds("the deleted keys are gone", || {
         // The memtable is flushed on the next write.
         put(&backend, Keyspace::Latest, "a", "v");
-        (read() == 0).then_some(())
+        read() == 0
     })
     .await;
 }

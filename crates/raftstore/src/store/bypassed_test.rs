@@ -28,15 +28,12 @@ async fn fail_fast_refuses_writes_only_without_a_leader() {
     let (leader, _) = cluster.leader().await;
     let follower = cluster.other_than(leader);
     cluster.store(follower).set_fail_fast(true);
-    until("a write passes", async || {
-        cluster.on(follower, |store| async move { store.lease_grant(0, 60).await }).await.ok()
-    })
-    .await;
+    until("a write passes", async || cluster.store(follower).lease_grant(0, 60).await.ok()).await;
     for other in (0..3).filter(|i| *i != follower) {
         cluster.kill(other);
         cluster.wait_closed(other).await;
     }
-    let refused = cluster.on(follower, |store| async move { store.lease_grant(0, 60).await }).await;
+    let refused = cluster.store(follower).lease_grant(0, 60).await;
     let Err(StoreError::Unavailable { reason, .. }) = &refused else { panic!("{refused:?}") };
     assert!(reason.contains("use another master"), "{reason}");
     cluster.stop().await;

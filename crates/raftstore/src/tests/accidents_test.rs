@@ -12,13 +12,12 @@ use quorate_store::{Alarm, AlarmKind, NEWEST_VERSION, Store, StoreError};
 use crate::disk::identity::Identity;
 use crate::raft::types::{Entry, Payload, log_id};
 use crate::recovery::restore::with_log;
-use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
+use crate::tests::cluster_test::{Cluster, TIMEOUT, holds, until};
 use crate::{RaftStore, RaftStoreError};
 
 /// Stops a member gracefully, so that its directory can be changed.
 async fn stop(cluster: &mut Cluster, i: usize) {
-    cluster.on(i, |store| async move { store.shutdown().await }).await;
-    cluster.kill(i);
+    cluster.shut_down(i).await;
     let log = cluster.data_dir(i);
     until("its log is closed", async || with_log(&log, async |_| Ok(())).await.ok()).await;
 }
@@ -54,10 +53,7 @@ async fn bootstrap_records_version_and_incarnation() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_wiped_disks_do_not_rebootstrap() {
     let mut cluster = Cluster::start(|_| {}).await;
-    until("all have registered", async || {
-        (cluster.store(2).state.machine.instances().unwrap().len() == 3).then_some(())
-    })
-    .await;
+    cluster.registered().await;
     for i in [2, 1, 0] {
         stop(&mut cluster, i).await;
     }
@@ -70,8 +66,7 @@ async fn two_wiped_disks_do_not_rebootstrap() {
     assert!((0..2).all(|i| !*cluster.store(i).admitted.borrow()));
     cluster.restart(2).await;
     for i in [0, 1] {
-        let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
-        assert!(reason.contains("its data was lost"), "{reason}");
+        cluster.fails(i, "its data was lost").await;
     }
     (0..3).for_each(|i| cluster.kill(i));
 }
@@ -115,19 +110,14 @@ async fn transfer_to_dead_voter_is_refused_or_aborted() {
     let dead = cluster.other_than(leader);
     let id = cluster.store(dead).id();
     cluster.kill(dead);
-    let refused =
-        cluster.on(leader, move |store| async move { store.transfer_leadership(Some(id)).await });
-    let refused = refused.await.unwrap_err();
+    let refused = cluster.store(leader).transfer_leadership(Some(id)).await.unwrap_err();
     assert!(refused.to_string().contains("is unreachable"), "{refused}");
     cluster.put(leader, "k", "v").await.unwrap();
     assert_eq!(cluster.leader().await, (leader, term));
 
     // Simulate the target dying just after the health check, with the third master not campaigning.
     cluster.store(cluster.other_than(leader)).raft.runtime_config().elect(false);
-    cluster
-        .on(leader, move |store| async move { store.members.transfer_to(id).await })
-        .await
-        .unwrap_err();
+    cluster.store(leader).members.transfer_to(id).await.unwrap_err();
     write(&cluster, leader, "after").await;
     cluster.stop().await;
 }
@@ -141,12 +131,8 @@ async fn corrupt_member_with_longest_log_replicates_it() {
     let corrupt = (0..3).find(|i| ![leader, lagging].contains(i)).unwrap();
     write(&cluster, lagging, "before").await;
     let alarm = Alarm { member: cluster.store(corrupt).id(), kind: AlarmKind::Corrupt.into() };
-    cluster
-        .on(leader, move |store| async move { store.set_alarm(alarm, true).await })
-        .await
-        .unwrap();
-    until("it knows", async || cluster.store(corrupt).state.corrupt.load(Relaxed).then_some(()))
-        .await;
+    cluster.store(leader).set_alarm(alarm, true).await.unwrap();
+    holds("it knows", || cluster.store(corrupt).state.corrupt.load(Relaxed)).await;
     cluster.kill(lagging);
     write(&cluster, leader, "only-copy").await;
     cluster.kill(leader);
@@ -233,16 +219,13 @@ async fn one_full_member_does_not_block_writes() {
         }
     })
     .await;
-    until("it is over its quota", async || {
-        (cluster.store(2).space.own_pressure() > 0).then_some(())
-    })
-    .await;
+    holds("it is over its quota", || cluster.store(2).space.own_pressure() > 0).await;
     write(&cluster, 2, "k").await;
 
     let alarm = Alarm { member: cluster.store(2).id(), kind: AlarmKind::NoSpace.into() };
     cluster.kill(2);
     until("writes are refused", async || {
-        cluster.on(0, move |store| async move { store.set_alarm(alarm, true).await }).await.ok()?;
+        cluster.store(0).set_alarm(alarm, true).await.ok()?;
         matches!(cluster.put(0, "k", "w").await, Err(StoreError::NoSpace(_))).then_some(())
     })
     .await;

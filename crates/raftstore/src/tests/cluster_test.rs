@@ -52,6 +52,11 @@ pub(crate) async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<
     }
 }
 
+/// Waits until a condition holds.
+pub(crate) async fn holds(what: &str, mut check: impl FnMut() -> bool) {
+    until(what, async || check().then_some(())).await;
+}
+
 /// Reserves an address that refuses connections. The socket stays bound, without listening, until
 /// the process exits, so that no other test gets the port.
 pub(crate) fn free_address() -> SocketAddr {
@@ -78,10 +83,7 @@ impl Cluster {
         }
         // A member cannot vote until it is admitted, and may never be admitted once another is
         // killed.
-        until("all take part", async || {
-            (0..3).all(|i| *cluster.store(i).admitted.borrow()).then_some(())
-        })
-        .await;
+        holds("all take part", || (0..3).all(|i| *cluster.store(i).admitted.borrow())).await;
         cluster
     }
 
@@ -113,7 +115,7 @@ impl Cluster {
     /// Promotes a running member as soon as it has caught up.
     pub async fn promote(&self, i: usize) {
         until("it is promoted", async || {
-            self.on(i, |store| async move { store.member_promote(store.id()).await }).await.ok()
+            self.store(i).member_promote(self.store(i).id()).await.ok()
         })
         .await;
     }
@@ -163,14 +165,42 @@ impl Cluster {
         node.runtime.take().unwrap().shutdown_background();
     }
 
+    /// Shuts the member down gracefully, and ends its runtime.
+    pub async fn shut_down(&mut self, i: usize) {
+        self.on(i, |it| async move { it.shutdown().await }).await;
+        self.kill(i);
+    }
+
+    /// Waits until the member fails for a reason that contains `text`.
+    pub async fn fails(&self, i: usize, text: &str) {
+        let reason = tokio::time::timeout(TIMEOUT, self.store(i).fatal()).await.unwrap();
+        assert!(reason.contains(text), "{reason}");
+    }
+
+    /// Waits until the first three members have applied each other's registrations.
+    pub async fn registered(&self) {
+        let known = |i| self.store(i).state.machine.instances().unwrap().len();
+        holds("all have registered", || (0..3).all(|i| known(i) == 3)).await;
+    }
+
+    /// The revision and the content of a snapshot file with all acknowledged writes.
+    pub async fn snapshot(&self, i: usize) -> (u64, Vec<u8>) {
+        self.store(i).read_revision().await.unwrap();
+        let (mut snapshot, mut image) = (self.store(i).snapshot().await.unwrap(), Vec::new());
+        while let Some(chunk) = snapshot.chunks.recv().await {
+            image.extend_from_slice(&chunk.unwrap());
+        }
+        (snapshot.revision, image)
+    }
+
     /// Waits until a killed member's threads have closed its files. Unlike a killed process, they can
     /// still write until then, which would look like damage.
     pub async fn wait_closed(&self, i: usize) {
         let dir = self.data_dir(i);
-        until("its files are closed", async || {
+        holds("its files are closed", || {
             let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
             let mut paths = open.filter_map(|fd| std::fs::read_link(fd.path()).ok());
-            (!paths.any(|path| path.starts_with(&dir))).then_some(())
+            !paths.any(|path| path.starts_with(&dir))
         })
         .await;
     }
@@ -203,10 +233,7 @@ impl Cluster {
 
     pub async fn get(&self, i: usize, key: &str) -> Option<String> {
         let request = RangeRequest::key(key.to_owned());
-        let response = self
-            .on(i, |store| async move { store.range(request, Consistency::Linearizable).await })
-            .await
-            .unwrap();
+        let response = self.store(i).range(request, Consistency::Linearizable).await.unwrap();
         response.kvs.first().map(|kv| String::from_utf8(kv.value.to_vec()).unwrap())
     }
 
@@ -227,18 +254,17 @@ impl Cluster {
     }
 
     pub async fn equal_hashes(&self) {
-        until("equal states", async || {
+        holds("equal states", || {
             let hashes: Vec<_> =
                 self.alive().iter().map(|i| self.store(*i).hash().unwrap()).collect();
-            hashes.windows(2).all(|pair| pair[0] == pair[1]).then_some(())
+            hashes.windows(2).all(|pair| pair[0] == pair[1])
         })
         .await;
     }
 
     pub async fn stop(mut self) {
         for i in self.alive() {
-            self.on(i, |store| async move { store.shutdown().await }).await;
-            self.kill(i);
+            self.shut_down(i).await;
         }
     }
 }
@@ -303,15 +329,12 @@ async fn acknowledged_writes_survive_leader_crash() {
             keys
         })
     };
-    until("writes", async || (acknowledged.load(Ordering::Relaxed) > 50).then_some(())).await;
+    holds("writes", || acknowledged.load(Ordering::Relaxed) > 50).await;
     let killed = Instant::now();
     cluster.kill(leader);
     // One in-flight write may still be acknowledged, so wait for a second.
     let before = acknowledged.load(Ordering::Relaxed);
-    until("the next write", async || {
-        (acknowledged.load(Ordering::Relaxed) > before + 1).then_some(())
-    })
-    .await;
+    holds("the next write", || acknowledged.load(Ordering::Relaxed) > before + 1).await;
     eprintln!("leader killed to next acknowledged write: {:?}", killed.elapsed());
     let (new_leader, new_term) = cluster.leader().await;
     assert!(new_leader != leader && new_term > term);
@@ -321,10 +344,7 @@ async fn acknowledged_writes_survive_leader_crash() {
     cluster.restart(leader).await;
     for i in 0..3 {
         let request = RangeRequest::new(KeyRange::prefix("w"));
-        let found = cluster
-            .on(i, |store| async move { store.range(request, Consistency::Linearizable).await })
-            .await
-            .unwrap();
+        let found = cluster.store(i).range(request, Consistency::Linearizable).await.unwrap();
         let found: std::collections::BTreeSet<_> =
             found.kvs.iter().map(|kv| String::from_utf8(kv.key.to_vec()).unwrap()).collect();
         let lost: Vec<_> = keys.iter().filter(|key| !found.contains(*key)).collect();
@@ -356,19 +376,11 @@ async fn minority_rejects_writes_and_linearizable_reads() {
     cluster.restart(followers[0]).await;
     let error = cluster.put(followers[0], "k", "lost").await.unwrap_err();
     assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
-    let error = cluster
-        .on(followers[0], |store| async move { store.read_revision().await })
-        .await
-        .unwrap_err();
+    let error = cluster.store(followers[0]).read_revision().await.unwrap_err();
     assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
     let request = RangeRequest::key("k");
-    let stale = cluster
-        .on(
-            followers[0],
-            |store| async move { store.range(request, Consistency::Serializable).await },
-        )
-        .await
-        .unwrap();
+    let stale =
+        cluster.store(followers[0]).range(request, Consistency::Serializable).await.unwrap();
     assert_eq!(stale.kvs[0].value, "v");
     // The cluster recovers once it has a quorum again.
     cluster.restart(followers[1]).await;
@@ -396,9 +408,7 @@ async fn follower_reads_after_leader_restarts_and_returns() {
             return Some(());
         }
         // The transfer fails until the target has caught up.
-        let moved =
-            |store: Arc<RaftStore>| async move { store.transfer_leadership(Some(id)).await };
-        let _ = cluster.on(now, moved).await;
+        let _ = cluster.store(now).transfer_leadership(Some(id)).await;
         None
     })
     .await;
@@ -453,16 +463,16 @@ async fn lagging_member_catches_up_from_snapshot() {
     for i in 0..1_000 {
         cluster.put(leader, &format!("k{i}"), "v").await.unwrap();
     }
-    until("the log is purged", async || {
+    holds("the log is purged", || {
         let metrics = cluster.store(leader).raft_metrics();
-        metrics.purged.is_some_and(|purged| purged.index > 500).then_some(())
+        metrics.purged.is_some_and(|purged| purged.index > 500)
     })
     .await;
     cluster.restart(lagging).await;
     cluster.equal_hashes().await;
-    until("the snapshot is known", async || {
+    holds("the snapshot is known", || {
         let snapshot = cluster.store(lagging).raft_metrics().snapshot;
-        snapshot.is_some_and(|id| id.index > 500).then_some(())
+        snapshot.is_some_and(|id| id.index > 500)
     })
     .await;
     // The member serves again, and the installed snapshot survives a restart.

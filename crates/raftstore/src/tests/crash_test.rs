@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::failpoint::DIE_AT;
 use crate::log::LogStore;
 use crate::state::{RocksBackend, Sink};
-use crate::tests::cluster_test::until;
+use crate::tests::cluster_test::holds;
 use crate::{InitialMember, Options, RaftStore};
 
 const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
@@ -236,7 +236,7 @@ async fn mvcc_gc_resumes_safely_after_crash() {
         let store = open(dir.path()).await;
         let newest = store.read_revision().await.unwrap();
         let compaction = store.state.machine.compaction();
-        until("all is swept", async || compaction.borrow().is_swept().then_some(())).await;
+        holds("all is swept", || compaction.borrow().is_swept()).await;
         let compacted = compaction.borrow().revision;
         assert!(compacted >= last.map_or(1, |last| last.parse().unwrap()), "step {visit}");
         for revision in compacted..=newest {

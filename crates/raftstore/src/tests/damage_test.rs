@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use quorate_store::{Consistency, RangeRequest, Store, StoreError, StoreWarning};
 
 use crate::tests::accidents_test::{copy, write};
-use crate::tests::cluster_test::{Cluster, until};
+use crate::tests::cluster_test::{Cluster, holds, until};
 use crate::tests::standby_test;
 use crate::{FindBackup, Options, RaftStore, failpoint};
 
@@ -70,7 +70,7 @@ impl Cluster {
 
     /// Waits until all members have registered and synced the same log, so that no file changes.
     pub async fn settled(&self) {
-        until("all are idle", async || {
+        holds("all are idle", || {
             let is_idle = |i: &usize| {
                 let (store, first) = (self.store(*i), self.store(self.alive()[0]));
                 // Unlike a read of the directory, this changes only once both files are written.
@@ -83,7 +83,7 @@ impl Cluster {
                     && stored.is_ok_and(|log| log.last == first.log.last())
                     && store.log.write_in_progress().is_none()
             };
-            self.alive().iter().all(is_idle).then_some(())
+            self.alive().iter().all(is_idle)
         })
         .await;
     }
@@ -180,7 +180,7 @@ async fn one_complete_peer_repairs_a_log() {
     cluster.repaired(1, 1).await;
     assert_eq!(cluster.get(1, "acked").await.as_deref(), Some("v"));
     assert_eq!(fs::read(wal(&cluster.data_dir(1).join("damaged/1"))).unwrap(), damaged);
-    cluster.on(1, |store| async move { store.erase_compacted().await }).await.unwrap();
+    cluster.store(1).erase_compacted().await.unwrap();
     assert!(!cluster.data_dir(1).join("damaged").exists(), "old Secrets remain");
     cluster.stop().await;
 }
@@ -445,6 +445,6 @@ async fn rolled_back_voters_name_the_standby_and_rebuild_from_it() {
     cluster.restart(1).await;
     cluster.repaired(1, 0).await;
     assert_eq!(cluster.get(0, "acked").await.as_deref(), Some("v"));
-    until("it is over", async || withheld(&cluster, 0).is_none().then_some(())).await;
+    holds("it is over", || withheld(&cluster, 0).is_none()).await;
     cluster.stop().await;
 }

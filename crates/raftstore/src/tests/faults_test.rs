@@ -1,7 +1,7 @@
 //! Fault tests that need access to a member's internals.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use quorate_store::{
 use rocksdb::Cache;
 
 use crate::state::RocksBackend;
-use crate::tests::cluster_test::{Cluster, until};
+use crate::tests::cluster_test::{Cluster, holds, until};
 
 /// Corrupts a value directly in a stopped member's database.
 async fn tamper(cluster: &Cluster, i: usize, key: &str) {
@@ -31,22 +31,19 @@ async fn tamper(cluster: &Cluster, i: usize, key: &str) {
 
 async fn is_corrupt(cluster: &Cluster, i: usize) {
     let id = cluster.store(i).id();
-    until("the alarm is raised", async || {
+    holds("the alarm is raised", || {
         let alarms = cluster.store(i).status().alarms;
         let ours =
             |alarm: &quorate_store::Alarm| alarm.member == id && alarm.kind() == AlarmKind::Corrupt;
-        alarms.iter().any(ours).then_some(())
+        alarms.iter().any(ours)
     })
     .await;
     until("it serves nobody", async || {
-        let read = RangeRequest::key("k");
-        let read = move |store: Arc<crate::RaftStore>| async move {
-            store.range(read, Consistency::Serializable).await
-        };
-        matches!(cluster.on(i, read).await, Err(StoreError::Corrupt(_))).then_some(())
+        let read = cluster.store(i).range(RangeRequest::key("k"), Consistency::Serializable).await;
+        matches!(read, Err(StoreError::Corrupt(_))).then_some(())
     })
     .await;
-    let image = cluster.on(i, |store| async move { store.snapshot().await.map(drop) }).await;
+    let image = cluster.store(i).snapshot().await.map(drop);
     assert!(matches!(image, Err(StoreError::Corrupt(_))), "{image:?}");
 }
 
@@ -98,24 +95,12 @@ async fn leadership_transfer_skips_corrupt_member() {
     let corrupt = others.max_by_key(|i| cluster.store(*i).id()).unwrap();
     let id = cluster.store(corrupt).id();
     let alarm = quorate_store::Alarm { member: id, kind: AlarmKind::Corrupt.into() };
-    let raised = cluster.on(leader, move |store| async move { store.set_alarm(alarm, true).await });
-    raised.await.unwrap();
-    until("it knows", async || {
-        cluster
-            .store(corrupt)
-            .state
-            .corrupt
-            .load(std::sync::atomic::Ordering::Relaxed)
-            .then_some(())
-    })
-    .await;
-    let to_it = cluster
-        .on(leader, move |store| async move { store.transfer_leadership(Some(id)).await })
-        .await;
+    cluster.store(leader).set_alarm(alarm, true).await.unwrap();
+    holds("it knows", || cluster.store(corrupt).state.corrupt.load(Relaxed)).await;
+    let to_it = cluster.store(leader).transfer_leadership(Some(id)).await;
     assert!(matches!(to_it, Err(StoreError::Membership(_))), "{to_it:?}");
-    let transfer_if_leader =
-        |store: Arc<crate::RaftStore>| async move { store.transfer_if_leader().await };
-    until("it is handed over", async || cluster.on(leader, transfer_if_leader).await.ok()).await;
+    until("it is handed over", async || cluster.store(leader).transfer_if_leader().await.ok())
+        .await;
     let new = until("another leader", async || {
         let (new, _) = cluster.leader().await;
         (new != leader).then_some(new)

@@ -12,23 +12,13 @@ use quorate_store::{
 };
 
 use crate::membership::bootstrap::BOOTSTRAP_WAIT;
-use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
+use crate::tests::cluster_test::{Cluster, TIMEOUT, holds, until};
 use crate::{AutoCompaction, RaftStoreError};
 
 async fn put_leased(cluster: &Cluster, i: usize, key: &'static str, lease: LeaseId) {
     let put = PutRequest { key: key.into(), lease, ..PutRequest::default() };
     let txn = TxnRequest { success: vec![Op::Put(put).into()], ..TxnRequest::default() };
-    cluster.on(i, |store| async move { store.txn(txn).await }).await.unwrap();
-}
-
-/// Waits until every member has applied all registrations, since a wiped master may query any of
-/// them.
-async fn all_have_registered(cluster: &Cluster) {
-    until("all have registered", async || {
-        let known = |i| cluster.store(i).state.machine.instances().unwrap().len();
-        (0..3).all(|i| known(i) == 3).then_some(())
-    })
-    .await;
+    cluster.store(i).txn(txn).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,23 +26,17 @@ async fn leases_expire_and_reset_on_failover() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let asked = cluster.other_than(leader);
-    let granted =
-        cluster.on(asked, |store| async move { store.lease_grant(0, 1).await }).await.unwrap();
+    let granted = cluster.store(asked).lease_grant(0, 1).await.unwrap();
     assert!(granted.id > 0 && granted.ttl_seconds > 1, "raised to what makes sense: {granted:?}");
     let id = granted.id;
     put_leased(&cluster, asked, "short", id).await;
-    let long =
-        cluster.on(asked, |store| async move { store.lease_grant(77, 3600).await }).await.unwrap();
+    let long = cluster.store(asked).lease_grant(77, 3600).await.unwrap();
     assert_eq!((long.id, long.ttl_seconds), (77, 3600));
     put_leased(&cluster, leader, "long", 77).await;
     for i in 0..3 {
-        let (ttl, info, all) = cluster
-            .on(i, |store| async move {
-                let ttl = store.lease_keep_alive(77).await.unwrap();
-                let info = store.lease_time_to_live(77, true).await.unwrap().unwrap();
-                (ttl, info, store.leases().await.unwrap())
-            })
-            .await;
+        let ttl = cluster.store(i).lease_keep_alive(77).await.unwrap();
+        let info = cluster.store(i).lease_time_to_live(77, true).await.unwrap().unwrap();
+        let all = cluster.store(i).leases().await.unwrap();
         assert_eq!((ttl, info.granted_ttl, info.keys.len()), (3600, 3600, 1));
         assert!(info.ttl > 3500 && all.contains(&77), "{info:?} {all:?}");
     }
@@ -60,18 +44,15 @@ async fn leases_expire_and_reset_on_failover() {
         cluster.get(asked, "short").await.is_none().then_some(())
     })
     .await;
-    let gone = move |store: std::sync::Arc<crate::RaftStore>| async move {
-        (store.lease_keep_alive(id).await, store.lease_time_to_live(id, false).await)
-    };
-    assert_eq!(cluster.on(asked, gone).await, (Ok(0), Ok(None)));
+    assert_eq!(cluster.store(asked).lease_keep_alive(id).await, Ok(0));
+    assert_eq!(cluster.store(asked).lease_time_to_live(id, false).await, Ok(None));
     // A new leader does not know the remaining time, so it resets leases to their full TTL.
     cluster.kill(leader);
     let (new, _) = cluster.leader().await;
-    let info =
-        cluster.on(new, |store| async move { store.lease_time_to_live(77, true).await }).await;
+    let info = cluster.store(new).lease_time_to_live(77, true).await;
     assert!(info.unwrap().unwrap().ttl > 3590);
     assert_eq!(cluster.get(new, "long").await.as_deref(), Some(""));
-    let revoked = cluster.on(new, |store| async move { store.lease_revoke(77).await }).await;
+    let revoked = cluster.store(new).lease_revoke(77).await;
     revoked.unwrap();
     assert_eq!(cluster.get(new, "long").await, None);
     cluster.restart(leader).await;
@@ -122,7 +103,7 @@ async fn defragment_reclaims_deleted_data() {
             store.defragment().await.unwrap();
         })
         .await;
-    until("the files are gone", async || (used() < 1 << 20).then_some(())).await;
+    holds("the files are gone", || used() < 1 << 20).await;
     cluster.stop().await;
 }
 
@@ -132,7 +113,7 @@ async fn unnamed_member_publishes_its_name() {
     let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
     let (leader, _) = cluster.leader().await;
     let request = NewMember { peer_url: cluster.one_more("http").peer_url, ..NewMember::default() };
-    let added = cluster.on(leader, |store| async move { store.member_add(request).await }).await;
+    let added = cluster.store(leader).member_add(request).await;
     let id = added.unwrap().id;
     cluster.restart(3).await;
     cluster.promote(3).await;
@@ -156,10 +137,9 @@ async fn new_member_replaces_removed_leader() {
     let request = cluster.one_more("http");
     let asked = cluster.other_than(leader);
     let again = request.clone();
-    let added =
-        cluster.on(asked, |store| async move { store.member_add(request).await }).await.unwrap();
+    let added = cluster.store(asked).member_add(request).await.unwrap();
     assert!(added.learner && added.id > 1000, "{added:?}");
-    let refused = cluster.on(asked, |store| async move { store.member_add(again).await }).await;
+    let refused = cluster.store(asked).member_add(again).await;
     assert!(matches!(refused, Err(StoreError::MemberExists(_))), "{refused:?}");
     // The new member is a learner, so it does not affect quorum before it starts.
     cluster.put(asked, "k", "w").await.unwrap();
@@ -170,11 +150,10 @@ async fn new_member_replaces_removed_leader() {
     // Remove the leader, which transfers leadership first.
     let gone = cluster.store(leader).id();
     let other = cluster.alive().into_iter().find(|i| *i != leader).unwrap();
-    cluster.on(other, move |store| async move { store.member_remove(gone).await }).await.unwrap();
-    let unknown = cluster.on(other, |store| async move { store.member_remove(4242).await }).await;
+    cluster.store(other).member_remove(gone).await.unwrap();
+    let unknown = cluster.store(other).member_remove(4242).await;
     assert_eq!(unknown, Err(StoreError::MemberNotFound(4242)));
-    let reason = tokio::time::timeout(TIMEOUT, cluster.store(leader).fatal()).await.unwrap();
-    assert!(reason.contains("was removed"), "{reason}");
+    cluster.fails(leader, "was removed").await;
     cluster.kill(leader);
     until("it does not start again", async || {
         let again = crate::RaftStore::start(cluster.options(leader), Default::default()).await;
@@ -196,13 +175,11 @@ async fn member_removal_refused_if_quorum_lost() {
     let id = cluster.store(alive).id();
     // A member that is shutting down does not count towards quorum.
     cluster.store(dead).announce_shutdown();
-    let refused =
-        cluster.on(leader, move |store| async move { store.member_remove(id).await }).await;
+    let refused = cluster.store(leader).member_remove(id).await;
     assert!(matches!(refused, Err(StoreError::Membership(_))), "{refused:?}");
     cluster.kill(dead);
     // Try immediately, while the dead member's last heartbeat is still recent.
-    let refused =
-        cluster.on(leader, move |store| async move { store.member_remove(id).await }).await;
+    let refused = cluster.store(leader).member_remove(id).await;
     assert!(matches!(refused, Err(StoreError::Membership(_))), "{refused:?}");
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.stop().await;
@@ -212,7 +189,7 @@ async fn member_removal_refused_if_quorum_lost() {
 async fn member_with_wiped_disk_is_refused() {
     let mut cluster = Cluster::start(|_| {}).await;
     cluster.leader().await;
-    all_have_registered(&cluster).await;
+    cluster.registered().await;
     cluster.equal_hashes().await;
     // Without the check, the first member would bootstrap again and the last one would vote.
     for i in [0, 2] {
@@ -220,8 +197,7 @@ async fn member_with_wiped_disk_is_refused() {
         cluster.wait_closed(i).await;
         std::fs::remove_dir_all(cluster.data_dir(i)).unwrap();
         cluster.restart(i).await;
-        let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
-        assert!(reason.contains("its data was lost"), "{reason}");
+        cluster.fails(i, "its data was lost").await;
         assert_eq!(cluster.store(i).raft_metrics().last_log_index, None, "it took no part");
         cluster.kill(i);
         // The other two keep serving, after an election if the first member was the leader. Check
@@ -238,7 +214,7 @@ async fn isolated_wiped_first_member_does_not_rebootstrap() {
     let mut cluster = Cluster::start(|_| {}).await;
     cluster.leader().await;
     cluster.put(0, "k", "v").await.unwrap();
-    all_have_registered(&cluster).await;
+    cluster.registered().await;
     cluster.equal_hashes().await;
     (0..3).for_each(|i| cluster.kill(i));
     cluster.wait_closed(0).await;
@@ -250,8 +226,7 @@ async fn isolated_wiped_first_member_does_not_rebootstrap() {
     assert_eq!(cluster.store(0).raft_metrics().current_term, 0);
     cluster.restart(1).await;
     cluster.restart(2).await;
-    let reason = tokio::time::timeout(TIMEOUT, cluster.store(0).fatal()).await.unwrap();
-    assert!(reason.contains("its data was lost"), "{reason}");
+    cluster.fails(0, "its data was lost").await;
     cluster.kill(0);
     until("the others go on", async || cluster.put(1, "k", "w").await.ok()).await;
     cluster.stop().await;
@@ -264,20 +239,10 @@ async fn snapshot_restore_creates_new_cluster() {
     for n in 0..200 {
         cluster.put(n % 3, &format!("k{n}"), "v").await.unwrap();
     }
-    let granted = cluster.on(0, |store| async move { store.lease_grant(7, 3600).await }).await;
+    let granted = cluster.store(0).lease_grant(7, 3600).await;
     granted.unwrap();
     put_leased(&cluster, 0, "leased", 7).await;
-    let (revision, image) = cluster
-        .on(1, |store| async move {
-            store.read_revision().await.unwrap();
-            let mut snapshot = store.snapshot().await.unwrap();
-            let mut image = Vec::new();
-            while let Some(chunk) = snapshot.chunks.recv().await {
-                image.extend_from_slice(&chunk.unwrap());
-            }
-            (snapshot.revision, image)
-        })
-        .await;
+    let (revision, image) = cluster.snapshot(1).await;
     let mut new = Cluster::empty("http", |options| options.cluster_id = "restored".into());
     let file = new.dir.path().join("snapshot");
     std::fs::write(&file, &image).unwrap();
@@ -304,7 +269,7 @@ async fn snapshot_restore_creates_new_cluster() {
     assert!(new.put(1, "after", "v").await.unwrap() > revision + quorate_store::SKIPPED_REVISIONS);
     assert!(new.store(1).status().compact_revision > revision, "old watchers must list again");
     assert_ne!(new.store(1).incarnation(), cluster.store(1).incarnation());
-    new.on(0, |store| async move { store.lease_revoke(7).await }).await.unwrap();
+    new.store(0).lease_revoke(7).await.unwrap();
     assert_eq!(new.get(0, "leased").await, None);
     new.equal_hashes().await;
     cluster.stop().await;
@@ -321,7 +286,7 @@ async fn history_is_compacted_automatically() {
         last = cluster.put(1, "k", "v").await.unwrap();
     }
     // Without further writes, all members compact until no compaction is due.
-    until("the old records are gone", async || {
+    holds("the old records are gone", || {
         let done = |i| {
             let store = cluster.store(i);
             let status = store.status();
@@ -329,16 +294,11 @@ async fn history_is_compacted_automatically() {
             let far = status.compact_revision + 50 + 5 >= last;
             status.revision == last && far && store.state.machine.compaction().borrow().is_swept()
         };
-        (0..3).all(done).then_some(())
+        (0..3).all(done)
     })
     .await;
-    let hashes: Vec<_> = {
-        let mut hashes = Vec::new();
-        for i in 0..3 {
-            hashes.push(cluster.on(i, |store| async move { store.hash_kv(0).await }).await);
-        }
-        hashes
-    };
+    let hash = async |i| cluster.store(i).hash_kv(0).await;
+    let hashes = [hash(0).await, hash(1).await, hash(2).await];
     assert!(hashes.iter().all(|hash| hash == &hashes[0] && hash.is_ok()), "{hashes:?}");
     cluster.stop().await;
 }
@@ -355,17 +315,13 @@ async fn exceeded_quota_rejects_puts_until_compaction() {
     let value = "x".repeat(64 << 10);
     let refused = until("no space", async || cluster.put(1, "big", &value).await.err()).await;
     assert!(matches!(refused, StoreError::NoSpace(_)), "{refused}");
-    until("the alarm is seen everywhere", async || {
-        (0..3).all(|i| !cluster.store(i).status().alarms.is_empty()).then_some(())
+    holds("the alarm is seen everywhere", || {
+        (0..3).all(|i| !cluster.store(i).status().alarms.is_empty())
     })
     .await;
     let delete = TxnRequest::delete(KeyRange::single("big"));
-    let revision =
-        cluster.on(2, |store| async move { store.txn(delete).await }).await.unwrap().revision;
-    let compact = move |store: std::sync::Arc<crate::RaftStore>| async move {
-        store.compact(revision, true).await
-    };
-    tokio::time::timeout(TIMEOUT, cluster.on(1, compact)).await.unwrap().unwrap();
+    let revision = cluster.store(2).txn(delete).await.unwrap().revision;
+    tokio::time::timeout(TIMEOUT, cluster.store(1).compact(revision, true)).await.unwrap().unwrap();
     until("there is space again", async || {
         tokio::time::sleep(Duration::from_millis(50)).await;
         cluster.put(1, "small", "v").await.ok()
@@ -379,14 +335,11 @@ fn full(member: MemberId) -> Alarm {
 }
 
 async fn raise(cluster: &Cluster, on: usize, alarm: Alarm) {
-    cluster.on(on, move |store| async move { store.set_alarm(alarm, true).await }).await.unwrap();
+    cluster.store(on).set_alarm(alarm, true).await.unwrap();
 }
 
 async fn no_alarm(cluster: &Cluster, on: usize) {
-    until("the alarm is lifted", async || {
-        cluster.store(on).status().alarms.is_empty().then_some(())
-    })
-    .await;
+    holds("the alarm is lifted", || cluster.store(on).status().alarms.is_empty()).await;
     cluster.put(on, "k", "v").await.unwrap();
 }
 
@@ -421,10 +374,7 @@ async fn leader_clears_alarm_of_removed_member() {
         cluster.put(leader, "k", "v").await.err()
     })
     .await;
-    cluster
-        .on(leader, move |store| async move { store.member_remove(member).await })
-        .await
-        .unwrap();
+    cluster.store(leader).member_remove(member).await.unwrap();
     no_alarm(&cluster, leader).await;
     cluster.stop().await;
 }
@@ -434,7 +384,7 @@ async fn leader_clears_alarm_of_removed_member() {
 async fn leader_completes_abandoned_joint_consensus() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
-    // A change of one voter needs no joint consensus, except in release 0.3, so remove two.
+    // A change of one voter needs no joint consensus, so remove two.
     let kept = std::collections::BTreeSet::from([cluster.store(leader).id()]);
     let only_leader = openraft::ChangeMembers::ReplaceAllVoters(kept.clone());
     let configurations = |i: usize| {
@@ -478,8 +428,7 @@ async fn removal_check_ignores_leader_shutting_down() {
     let (leader, _) = cluster.leader().await;
     let other = cluster.store(cluster.other_than(leader)).id();
     cluster.store(leader).announce_shutdown();
-    let removed = cluster.on(leader, move |store| async move { store.member_remove(other).await });
-    let refused = removed.await;
+    let refused = cluster.store(leader).member_remove(other).await;
     assert!(matches!(refused, Err(StoreError::Membership(_))), "{refused:?}");
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.stop().await;

@@ -12,10 +12,7 @@ use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
 
 /// Sends a peer query from member `i`, and returns the answers sorted by member ID.
 async fn asked(cluster: &Cluster, i: usize, patience: Duration) -> Vec<(MemberId, Bytes)> {
-    let ask = async move |store: Arc<crate::RaftStore>| {
-        store.ask_members(Bytes::from_static(b"who"), patience).await
-    };
-    let mut answers = cluster.on(i, ask).await;
+    let mut answers = cluster.store(i).ask_members(Bytes::from_static(b"who"), patience).await;
     answers.sort();
     answers
 }
@@ -38,10 +35,8 @@ async fn peer_queries_work_without_quorum() {
     // Retry, since members that time out are omitted.
     let both = async || Some(asked(&cluster, leader, TIMEOUT).await).filter(|all| all.len() == 2);
     assert_eq!(until("both have answered", both).await, expected);
-    let ask = |store: Arc<crate::RaftStore>| async move {
-        store.ask_leader(Bytes::from_static(b"who")).await
-    };
-    let answered = async || cluster.on((leader + 1) % 3, ask).await;
+    let answered =
+        async || cluster.store((leader + 1) % 3).ask_leader(Bytes::from_static(b"who")).await;
     assert_eq!(until("the leader has answered", answered).await, Bytes::from(say(leader)));
 
     // Queries need no quorum, and a dead member delays them by at most the timeout.

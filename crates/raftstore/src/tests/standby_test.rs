@@ -8,7 +8,7 @@ use openraft::ChangeMembers;
 use quorate_store::{Consistency, Member, NewMember, Roster, Store as _, StoreError};
 
 use crate::raft::types::{MemberInfo, MemberNode, Membership, Payload};
-use crate::tests::cluster_test::{Cluster, until};
+use crate::tests::cluster_test::{Cluster, holds, until};
 use crate::{Starting, VoterChange};
 
 /// Starts three voters, and up to two standbys.
@@ -21,7 +21,7 @@ pub(super) async fn start(standbys: usize) -> Cluster {
     .await;
     for i in 3..3 + standbys {
         let new = NewMember { learner: true, ..cluster.one_more("http") };
-        cluster.on(0, |store| async move { store.member_add(new).await }).await.unwrap();
+        cluster.store(0).member_add(new).await.unwrap();
         cluster.restart(i).await;
         wait_standby(&cluster, i).await;
     }
@@ -34,13 +34,13 @@ fn members(cluster: &Cluster, i: usize) -> Vec<Member> {
 
 /// Waits until all running members see three voters, and member `standby` as a standby.
 async fn wait_standby(cluster: &Cluster, standby: usize) {
-    until("it is a standby", async || {
+    holds("it is a standby", || {
         let agrees = |i| {
             let all = members(cluster, i);
             all.get(standby).is_some_and(|member| member.standby)
                 && all.iter().filter(|member| !member.learner).count() == 3
         };
-        cluster.alive().into_iter().all(agrees).then_some(())
+        cluster.alive().into_iter().all(agrees)
     })
     .await;
 }
@@ -55,7 +55,7 @@ async fn swap(cluster: &Cluster, outgoing: usize, incoming: usize) -> Result<(),
         outgoing: Some(all[outgoing].id),
         is_unfit: true,
     };
-    cluster.on(leader, move |store| async move { store.change_voters(term, change).await }).await
+    cluster.store(leader).change_voters(term, change).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,10 +94,10 @@ async fn removed_voter_passes_its_vote_on() {
     for i in 0..4 {
         cluster.store(i).choose_successors_with(Arc::new(move |_| Some(standby)));
     }
-    cluster.on(3, move |store| async move { store.member_remove(id).await }).await.unwrap();
-    until("three voters remain", async || {
+    cluster.store(3).member_remove(id).await.unwrap();
+    holds("three voters remain", || {
         let all = members(&cluster, 3);
-        (all.len() == 3 && all.iter().all(|member| !member.learner)).then_some(())
+        all.len() == 3 && all.iter().all(|member| !member.learner)
     })
     .await;
     cluster.stop().await;
@@ -107,9 +107,8 @@ async fn removed_voter_passes_its_vote_on() {
 async fn promoting_a_standby_adds_a_seat() {
     let cluster = start(1).await;
     cluster.promote(3).await;
-    let read = cluster
-        .on(0, |store| async move { Roster::read(&*store, Consistency::Linearizable).await });
-    assert_eq!(read.await.unwrap().voters, 4);
+    let roster = Roster::read(&*cluster.store(0), Consistency::Linearizable).await;
+    assert_eq!(roster.unwrap().voters, 4);
     cluster.stop().await;
 }
 
@@ -152,9 +151,9 @@ async fn waiting_member_calls_the_others() {
     let mut cluster = start(0).await;
     cluster.settled().await;
     cluster.kill(2);
-    let is_heard = until("it is known to wait", async || {
+    let is_heard = holds("it is known to wait", || {
         let expected = ("m3".to_owned(), "waiting for free disk space".to_owned());
-        cluster.store(0).recent_callers().contains(&expected).then_some(())
+        cluster.store(0).recent_callers().contains(&expected)
     });
     Starting::WaitingForDiskSpace.during(&cluster.options(2), is_heard).await;
     cluster.stop().await;
@@ -165,18 +164,11 @@ async fn restore_keeps_standbys() {
     let cluster = start(1).await;
     // Members show a membership before it is committed, and a snapshot holds only what is.
     cluster.put(0, "k", "v").await.unwrap();
-    let image = cluster.on(0, |store| async move {
-        store.read_revision().await.unwrap();
-        let (mut snapshot, mut image) = (store.snapshot().await.unwrap(), Vec::new());
-        while let Some(chunk) = snapshot.chunks.recv().await {
-            image.extend_from_slice(&chunk.unwrap());
-        }
-        image
-    });
+    let (_, image) = cluster.snapshot(0).await;
     let mut new = Cluster::empty("http", |options| options.cluster_id = "restored".into());
     new.one_more("http");
     let file = new.dir.path().join("snapshot");
-    std::fs::write(&file, image.await).unwrap();
+    std::fs::write(&file, image).unwrap();
     for i in 0..4 {
         crate::restore(&file, &new.options(i), false).await.unwrap();
         new.restart(i).await;
@@ -185,23 +177,4 @@ async fn restore_keeps_standbys() {
     wait_standby(&new, 3).await;
     cluster.stop().await;
     new.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn attributes_wait_for_cluster_version() {
-    let cluster = Cluster::start(|options| {
-        options.founding_version = 3;
-        options.zone = "a".into();
-    })
-    .await;
-    let (leader, _) = cluster.leader().await;
-    cluster.put(leader, "k", "v").await.unwrap();
-    cluster.equal_hashes().await;
-    assert!(members(&cluster, leader).iter().all(|member| member.zone.is_empty()));
-    cluster.on(leader, |store| async move { store.finalize_upgrade(false).await }).await.unwrap();
-    until("all have a zone", async || {
-        members(&cluster, leader).iter().all(|member| member.zone == "a").then_some(())
-    })
-    .await;
-    cluster.stop().await;
 }

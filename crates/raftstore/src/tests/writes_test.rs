@@ -14,41 +14,28 @@ use quorate_store::{
 
 use crate::RaftStore;
 use crate::raft::read_state::read_state;
-use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
+use crate::tests::cluster_test::{Cluster, TIMEOUT, holds, until};
 use crate::write::outcome::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_fences_old_leader() {
     let cluster = Cluster::start(|_| {}).await;
     let (old, old_term) = cluster.leader().await;
-    let fenced = |term| {
-        let mut command = Command::from(TxnRequest::put("k", "v"));
-        command.fence = term;
-        command
-    };
-    let command = fenced(old_term);
-    cluster.on(old, |store| async move { store.propose(command).await }).await.unwrap();
+    let fenced = Command { fence: old_term, ..TxnRequest::put("k", "v").into() };
+    cluster.store(old).propose(fenced.clone()).await.unwrap();
     cluster.equal_hashes().await;
     let target = cluster.other_than(old);
     let to = cluster.store(target).id();
-    cluster
-        .on(old, move |store| async move { store.transfer_leadership(Some(to)).await })
-        .await
-        .unwrap();
+    cluster.store(old).transfer_leadership(Some(to)).await.unwrap();
     let (new, new_term) = until("the new leader", async || {
         let (leader, term) = cluster.leader().await;
         (term > old_term).then_some((leader, term))
     })
     .await;
     assert_eq!(new, target);
-    let command = fenced(old_term);
-    let error =
-        cluster.on(old, |store| async move { store.propose(command).await }).await.unwrap_err();
-    assert_eq!(error, StoreError::Fenced(new_term));
-    until("the old leader knows", async || {
-        cluster.store(old).leadership().borrow().ready.is_none().then_some(())
-    })
-    .await;
+    assert_eq!(cluster.store(old).propose(fenced).await, Err(StoreError::Fenced(new_term)));
+    holds("the old leader knows", || cluster.store(old).leadership().borrow().ready.is_none())
+        .await;
     cluster.stop().await;
 }
 
@@ -75,8 +62,7 @@ async fn status_is_consistent_during_leader_change() {
         })
     });
     let looks: Vec<_> = looks.collect();
-    let transfer = cluster.on(old, move |s| async move { s.transfer_leadership(Some(to)).await });
-    transfer.await.unwrap();
+    cluster.store(old).transfer_leadership(Some(to)).await.unwrap();
     for look in looks {
         look.await.unwrap();
     }
@@ -88,11 +74,8 @@ async fn graceful_shutdown_transfers_leadership() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
-    cluster.on(leader, |store| async move { store.shutdown().await }).await;
-    let (new, new_term) = {
-        cluster.kill(leader);
-        cluster.leader().await
-    };
+    cluster.shut_down(leader).await;
+    let (new, new_term) = cluster.leader().await;
     assert!(new != leader && new_term > term);
     cluster.put(new, "k", "w").await.unwrap();
     cluster.restart(leader).await;
@@ -161,11 +144,7 @@ async fn queued_write_timeout_is_definite_failure() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     // Wait for the registration writes, which could otherwise occupy the in-flight slots.
-    until("all have registered", async || {
-        let registered = cluster.store(leader).state.machine.instances().unwrap();
-        (registered.len() == 3).then_some(())
-    })
-    .await;
+    cluster.registered().await;
     cluster.put(leader, "k", "before").await.unwrap();
     let stalled = stall(&cluster, leader);
     let propose = |store: Arc<RaftStore>| async move {
@@ -214,12 +193,9 @@ async fn leadership_transfer_fails_no_writes() {
         .collect();
     for _ in 0..5 {
         let before = written.load(Ordering::Relaxed);
-        until("writes", async || (written.load(Ordering::Relaxed) > before + 100).then_some(()))
-            .await;
+        holds("writes", || written.load(Ordering::Relaxed) > before + 100).await;
         let (leader, _) = cluster.leader().await;
-        let transfer_if_leader =
-            |store: Arc<RaftStore>| async move { store.transfer_if_leader().await };
-        until("handed over", async || cluster.on(leader, transfer_if_leader).await.ok()).await;
+        until("handed over", async || cluster.store(leader).transfer_if_leader().await.ok()).await;
     }
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
@@ -259,9 +235,9 @@ async fn requests_abandon_stalled_leader_after_failover() {
             (runtime.spawn(write), runtime.spawn(async move { reads.read_revision().await }))
         })
         .collect();
-    until("another leader", async || {
+    holds("another leader", || {
         let ready = |i: &usize| cluster.store(*i).leadership().borrow().ready.is_some();
-        others.iter().any(ready).then_some(())
+        others.iter().any(ready)
     })
     .await;
     for (write, read) in calls {
@@ -332,12 +308,8 @@ async fn overload_rejects_writes_then_recovers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_txn_is_linearizable_and_unlogged() {
     let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
     // Wait for the startup writes: one registration per member.
-    until("all members have registered", async || {
-        (cluster.store(leader).state.machine.instances().unwrap().len() == 3).then_some(())
-    })
-    .await;
+    cluster.registered().await;
     // Retry if the term changes, since a new leader appends an entry of its own.
     until("rounds within one term", async || {
         let (leader, term) = cluster.leader().await;
@@ -370,7 +342,7 @@ async fn reads_fresh(cluster: &Cluster, i: usize, value: String) {
         success: vec![Op::Range(RangeRequest::key("k")).into()],
         failure: Vec::new(),
     };
-    let done = cluster.on(i, |store| async move { store.txn(request).await }).await.unwrap();
+    let done = cluster.store(i).txn(request).await.unwrap();
     assert!(done.succeeded, "a stale state in round {value}");
     let Some(OpResult::Range(range)) = &done.responses[0].result else { panic!("{done:?}") };
     assert_eq!(range.kvs[0].value, value);
@@ -385,8 +357,7 @@ async fn rejects_deeply_nested_transaction() {
         success: vec![Op::Txn(inner).into()],
         ..TxnRequest::default()
     });
-    let refused = cluster.on(leader, move |store| async move { store.propose(deep.into()).await });
-    let refused = refused.await;
+    let refused = cluster.store(leader).propose(deep.into()).await;
     assert!(matches!(refused, Err(StoreError::Invalid(_))), "{refused:?}");
     cluster.put(leader, "k", "w").await.unwrap();
     cluster.equal_hashes().await;

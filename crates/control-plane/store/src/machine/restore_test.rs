@@ -5,13 +5,13 @@ use bytes::Bytes;
 
 use super::semantics_test::Rig;
 use crate::{
-    CommandKind, CommandResult, KeyRange, LeaseGrantRequest, Op, PutRequest, RangeRequest,
-    Rejection, RestoreRequest, StagedChange, StagedChanges, TxnRequest, UpgradeRequest,
+    Command, CommandKind, CommandResult, KeyRange, LeaseGrantRequest, Op, PutRequest, RangeRequest,
+    Rejection, RestoreRequest, StagedChange, StagedChanges, TxnRequest,
 };
 
 fn rig(keys: &[&'static str]) -> Rig {
     let mut rig = Rig::new();
-    rig.command(CommandKind::Upgrade(UpgradeRequest { version: 3 }));
+    rig.command(Command::upgrade(3));
     for key in keys {
         rig.put(key, "old");
     }
@@ -116,7 +116,7 @@ fn rejects_bad_checksum_base_or_version() {
     assert_eq!(commit(&mut new, second).rejection, Some(Rejection::Compacted(now)));
 
     let mut old = Rig::new();
-    old.command(CommandKind::Upgrade(UpgradeRequest { version: 2 }));
+    old.command(Command::upgrade(2));
     let request = stage(&mut old, &[("a", Some("restored"))]);
     assert!(matches!(commit(&mut old, request).rejection, Some(Rejection::Invalid(_))));
 }

@@ -87,8 +87,7 @@ impl Rig {
 }
 
 pub(super) fn compact(revision: Revision) -> Command {
-    let kind = CommandKind::Compact(CompactRequest { revision });
-    Command { kind: Some(kind), ..Command::default() }
+    CommandKind::Compact(CompactRequest { revision }).into()
 }
 
 fn success(ops: Vec<Op>) -> TxnRequest {
@@ -368,7 +367,7 @@ fn unknown_operation_fails_without_changes() {
     relation.result = 99;
     let unknown = [
         Command::default(),
-        success(vec![put_op("b", "1")]).tap(|t| t.failure.push(RequestOp { op: None })),
+        TxnRequest { failure: vec![RequestOp { op: None }], ..TxnRequest::put("b", "1") }.into(),
         TxnRequest { compare: vec![compare], ..TxnRequest::default() }.into(),
         TxnRequest { compare: vec![relation], ..TxnRequest::default() }.into(),
         success(vec![Op::Range(RangeRequest { sort_target: 99, ..RangeRequest::key("a") })]).into(),
@@ -383,17 +382,6 @@ fn unknown_operation_fails_without_changes() {
     let group = [entry(2, Command::from(TxnRequest::put("b", "1"))), entry(3, Command::default())];
     rig.machine.apply(&group, Vec::new()).unwrap_err();
     assert_eq!(rig.machine.backend().dump(), before);
-}
-
-trait Tap {
-    fn tap(self, change: impl FnOnce(&mut TxnRequest)) -> Command;
-}
-
-impl Tap for TxnRequest {
-    fn tap(mut self, change: impl FnOnce(&mut TxnRequest)) -> Command {
-        change(&mut self);
-        self.into()
-    }
 }
 
 #[test]

@@ -9,12 +9,8 @@ use super::*;
 use crate::backend::View as _;
 use crate::{
     AlarmKind, AlarmRequest, KeyRange, NEWEST_VERSION, Op, OpResult, REQUEST_ID_AGE_MS,
-    REQUEST_IDS_KEPT, RegisterRequest, Rejection, TxnRequest, UpgradeRequest,
+    REQUEST_IDS_KEPT, RegisterRequest, Rejection, TxnRequest,
 };
-
-fn upgrade(version: u32) -> Command {
-    CommandKind::Upgrade(UpgradeRequest { version }).into()
-}
 
 fn once(id: u64, time_ms: u64) -> Command {
     let request_id = Bytes::copy_from_slice(&id.to_be_bytes());
@@ -35,10 +31,10 @@ fn image(rig: &Rig) -> Vec<u8> {
 fn downgrade_is_ignored_and_unknown_version_fatal() {
     let mut rig = Rig::new();
     assert_eq!(rig.machine.cluster().version, 1);
-    rig.command(upgrade(2));
-    rig.command(upgrade(1));
+    rig.command(Command::upgrade(2));
+    rig.command(Command::upgrade(1));
     assert_eq!(rig.machine.cluster().version, 2);
-    let error = rig.try_command(upgrade(NEWEST_VERSION + 1)).unwrap_err();
+    let error = rig.try_command(Command::upgrade(NEWEST_VERSION + 1)).unwrap_err();
     assert!(error.to_string().contains("upgrade this master"), "{error}");
     rig.machine.reload().unwrap();
     assert_eq!(rig.machine.cluster().version, 2);
@@ -70,7 +66,7 @@ fn essential_writes_bypass_nospace_from_v2() {
     rig.command(CommandKind::Alarm(AlarmRequest { alarm, active: true }));
     let put = |essential| Command { essential, ..TxnRequest::put("a", "x").into() };
     assert_eq!(rig.command(put(true)).rejection, Some(Rejection::NoSpace(1)));
-    rig.command(upgrade(2));
+    rig.command(Command::upgrade(2));
     assert_eq!(rig.command(put(true)).rejection, None);
     assert_eq!(rig.command(put(false)).rejection, Some(Rejection::NoSpace(1)));
 }
@@ -82,7 +78,7 @@ fn request_ids_survive_burst_then_expire() {
     let mut rig = Rig::new();
     // Ids from before the upgrade are still in the queue.
     (0..kept + 10).for_each(|id| drop(rig.command(once(1 << 40 | id, NOW))));
-    rig.command(upgrade(2));
+    rig.command(Command::upgrade(2));
     let first = rig.command(once(0, NOW));
     (1..2 * kept).for_each(|id| drop(rig.command(once(id, NOW + 1))));
     assert_eq!(rig.command(once(0, NOW + 2)), first, "a retry under load was applied twice");
