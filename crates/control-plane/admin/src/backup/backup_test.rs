@@ -75,7 +75,7 @@ async fn a_backup_is_private_and_known_after_a_restart() {
     let backups = fixture.start(fixture.options());
     let path = backups.create("manual").await.unwrap();
     assert_eq!((mode(&path), mode(path.parent().unwrap())), (0o600, 0o700));
-    let scratch = backups.directory.scratch().unwrap();
+    let scratch = path.with_file_name(format!(".scratch-{}", backups.master));
     assert_eq!(fs::read_dir(&scratch).unwrap().count(), 0);
     fs::write(scratch.join("leftover"), "").unwrap();
 

@@ -50,12 +50,6 @@ impl Directory {
         Ok(all)
     }
 
-    /// Creates the scratch directory, and the backup directory above it.
-    pub fn scratch(&self) -> Result<PathBuf, String> {
-        self.create(&self.scratch)?;
-        Ok(self.scratch.clone())
-    }
-
     /// An empty directory for one backup, inside the scratch directory.
     pub fn workspace(&self) -> Result<PathBuf, String> {
         let path = self.scratch.join("backup");

@@ -74,6 +74,26 @@ pub struct Code {
     pub remedy: &'static str,
 }
 
+/// Defines the codes of one section as statics, and `ALL`, which lists them.
+macro_rules! define_codes {
+    ($section:ident; $(
+        $id:ident($name:literal, $severity:ident) {
+            meaning: $meaning:literal,
+            remedy: $remedy:literal,
+        }
+    )+) => {
+        $(pub static $id: $crate::model::Code = $crate::model::Code {
+            name: $name,
+            section: $crate::model::Section::$section,
+            severity: $crate::model::Severity::$severity,
+            meaning: $meaning,
+            remedy: $remedy,
+        };)+
+        pub static ALL: &[&$crate::model::Code] = &[$(&$id),+];
+    };
+}
+pub(crate) use define_codes;
+
 impl Code {
     /// `cause` names the subject, so that it can be shown alone.
     #[must_use]
