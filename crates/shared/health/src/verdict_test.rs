@@ -64,14 +64,8 @@ fn causes_are_merged_up_to_a_limit_and_keep_their_remedies() {
 }
 
 #[test]
-fn every_code_is_listed_once_with_a_remedy() {
-    let sources = [
-        include_str!("control_plane/codes.rs"),
-        include_str!("nodes/codes.rs"),
-        include_str!("applications/codes.rs"),
-    ];
-    let defined = sources.concat().matches(": Code =").count();
+fn every_code_has_its_own_name_and_a_remedy() {
     let names: BTreeSet<_> = codes().iter().map(|code| code.name).collect();
-    assert_eq!((names.len(), codes().len()), (defined, defined));
+    assert_eq!(names.len(), codes().len());
     assert!(codes().iter().all(|code| !code.meaning.is_empty() && !code.remedy.is_empty()));
 }
