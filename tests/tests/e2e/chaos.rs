@@ -16,6 +16,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use crate::support::ClusterExt as _;
+
 /// Longest time of one run: hosts with Docker daemons of their own take a while to come back.
 const LIMIT: Duration = Duration::from_secs(300);
 
@@ -204,7 +206,7 @@ async fn a_running_cluster_keeps_its_own_data() -> Result<()> {
         ensure!(value.trim() == "kept", "{key}: {value:?}");
     }
     etcdctl(&urls, &["get", keys[0], "--rev", "1"], None).await?.ok().context("its history")?;
-    cluster.quorate(&["get", "job", "mine"]).await?.ok().map(drop)
+    cluster.ok(&["get", "job", "mine"]).await.map(drop)
 }
 
 #[tokio::test]

@@ -12,3 +12,4 @@ mod masters;
 mod network;
 mod nodes;
 mod suite;
+mod support;

@@ -3,13 +3,13 @@
 //! nextest gives each test a process of its own, so tests cannot share a cluster. Cases that do share
 //! one form a single test. `QUORATE_CASE=TEXT` selects the cases whose names contain `TEXT`.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use futures::future::LocalBoxFuture;
 use libtest_mimic::{Arguments, Trial};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{Options, TestCluster};
 use tokio::runtime::Runtime;
 use tokio::sync::Mutex;
@@ -23,18 +23,15 @@ const CASE_LIMIT: Duration = Duration::from_secs(400);
 /// Longest time for the start of the cluster.
 const CLUSTER_LIMIT: Duration = Duration::from_secs(90);
 
-/// The future of one case.
-pub type CaseFuture = Pin<Box<dyn Future<Output = Result<()>>>>;
-
 /// One test: a name, and what to do with the cluster.
 pub struct Case {
     /// Name, as printed and as matched by filters.
     pub name: &'static str,
     /// The test.
-    pub run: fn(Arc<TestCluster>) -> CaseFuture,
+    pub run: fn(&TestCluster) -> LocalBoxFuture<'_, Result<()>>,
 }
 
-/// Makes a `Vec<Case>` of async functions that take an `Arc<TestCluster>`.
+/// Makes a `Vec<Case>` of async functions that take a `&TestCluster`.
 #[macro_export]
 macro_rules! cases {
     ($($case:ident),+ $(,)?) => {
@@ -52,10 +49,7 @@ pub fn own_machines() -> Options {
 }
 
 /// Runs the cases of `files`. The first selected case starts the cluster, and it is stopped after the
-/// last one.
-///
-/// # Errors
-/// When a case fails. Its error is printed.
+/// last one. Its nodes have [`WEB_IMAGE`].
 pub fn run(options: Options, files: impl IntoIterator<Item = Vec<Case>>) -> Result<()> {
     let runtime = Runtime::new().context("failed to start the async runtime")?;
     let suite = Arc::new(Suite { runtime, options, cluster: Mutex::new(None) });
@@ -106,13 +100,18 @@ impl Suite {
 
     async fn start(&self) -> Result<Arc<TestCluster>> {
         let started = timeout(CLUSTER_LIMIT, TestCluster::start(self.options.clone())).await;
-        Ok(Arc::new(started.with_context(|| format!("not up within {CLUSTER_LIMIT:?}"))??))
+        let cluster = started.with_context(|| format!("not up within {CLUSTER_LIMIT:?}"))??;
+        if self.options.nodes > 0 {
+            cluster.build_web_image(WEB_IMAGE).await?;
+        }
+        Ok(Arc::new(cluster))
     }
 }
 
 async fn run_case(case: &Case, cluster: &Arc<TestCluster>) -> Result<()> {
     // A task of its own, so that a panic fails this case and the cluster is still healed.
-    let mut task = tokio::task::spawn_local((case.run)(Arc::clone(cluster)));
+    let (run, cluster) = (case.run, Arc::clone(cluster));
+    let mut task = tokio::task::spawn_local(async move { run(&cluster).await });
     let Ok(joined) = timeout(CASE_LIMIT, &mut task).await else {
         task.abort();
         return Err(anyhow!("not done within {CASE_LIMIT:?}"));

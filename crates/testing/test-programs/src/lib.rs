@@ -9,6 +9,7 @@ pub mod kube_apiserver;
 pub mod kubectl;
 mod pebble;
 pub mod pinned;
+pub mod prometheus;
 pub mod traefik;
 pub mod writer;
 

@@ -2,14 +2,13 @@
 //! restrictions, the etcd API) and of server-side apply, with real clients.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_test_programs::{Kubectl, etcdctl};
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::{self, Output, has};
 use quorate_testkit::{TestCluster, wait_for};
 use serde_json::json;
@@ -109,9 +108,9 @@ async fn robot(cluster: &TestCluster, admin: &Kubectl, name: &str) -> Result<Kub
     kubectl_as(cluster, admin, &credentials, Server::Endpoint)
 }
 
-async fn tokens_may_do_what_roles_say(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
-    let robot = robot(&cluster, &admin, "tokens").await?;
+async fn tokens_may_do_what_roles_say(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
+    let robot = robot(cluster, &admin, "tokens").await?;
     let ns = ["-n", "tokens"];
     let who = robot.ok(&["auth", "whoami"]).await?;
     let name = "system:serviceaccount:tokens:robot";
@@ -127,7 +126,9 @@ async fn tokens_may_do_what_roles_say(cluster: Arc<TestCluster>) -> Result<()> {
     admin.ok(&[&role, &ns[..]].concat()).await?;
     let bind = ["create", "rolebinding", "reads", "--role=reader", "--serviceaccount=tokens:robot"];
     admin.ok(&[&bind, &ns[..]].concat()).await?;
-    wait_for("the role", WAIT_TIMEOUT, async || get("configmaps").await?.ok()).await?;
+    let may_list = [&["auth", "can-i", "list", "configmaps", "--as", name], &ns[..]].concat();
+    everywhere(cluster, &admin, &Credentials::Certificate("admin"), &may_list).await?;
+    get("configmaps").await?.ok()?;
     // That and nothing else.
     for (what, verb) in [("secrets", "list"), ("pods", "list")] {
         let words = format!("cannot {verb} resource \"{what}\" in API group \"\"");
@@ -152,7 +153,7 @@ async fn tokens_may_do_what_roles_say(cluster: Arc<TestCluster>) -> Result<()> {
     has(&list, &["configmaps", "[get list watch]", "selfsubjectreviews.authentication.k8s.io"])?;
 
     // A token is as good as its account, and its signature.
-    let wrong = kubectl_as(&cluster, &admin, &Credentials::Token("a.b.c"), Server::Endpoint)?;
+    let wrong = kubectl_as(cluster, &admin, &Credentials::Token("a.b.c"), Server::Endpoint)?;
     wrong.run(&["get", "cm"]).await?.fails_with(&["You must be logged in"])?;
     admin.ok(&[&["delete", "serviceaccount", "robot"], &ns[..]].concat()).await?;
     wait_for("the token's end", WAIT_TIMEOUT, async || {
@@ -163,8 +164,8 @@ async fn tokens_may_do_what_roles_say(cluster: Arc<TestCluster>) -> Result<()> {
 }
 
 /// The documented way to a token without an end; `argocd cluster add` waits for it.
-async fn secrets_hold_tokens(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
+async fn secrets_hold_tokens(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
     let secret = "apiVersion: v1
 kind: Secret
 type: kubernetes.io/service-account-token
@@ -176,8 +177,8 @@ metadata:
     let token = ["get", "secret", "lasting", "-o", "go-template={{.data.token | base64decode}}"];
     let (token, _) = wait_for("the token", WAIT_TIMEOUT, async || admin.ok(&token).await).await?;
     let (credentials, whoami) = (Credentials::Token(token.trim()), ["auth", "whoami"]);
-    everywhere(&cluster, &admin, &credentials, &whoami).await?;
-    let robot = kubectl_as(&cluster, &admin, &credentials, Server::Endpoint)?;
+    everywhere(cluster, &admin, &credentials, &whoami).await?;
+    let robot = kubectl_as(cluster, &admin, &credentials, Server::Endpoint)?;
     has(&robot.ok(&whoami).await?, &["system:serviceaccount:default:default"])?;
     admin.ok(&["delete", "secret", "lasting"]).await?;
     wait_for("the token's end", WAIT_TIMEOUT, async || {
@@ -187,15 +188,15 @@ metadata:
     .map(drop)
 }
 
-async fn every_master_knows_tokens_and_roles(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
+async fn every_master_knows_tokens_and_roles(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
     admin.ok(&["create", "serviceaccount", "viewer"]).await?;
     let bind = ["create", "rolebinding", "viewer", "--clusterrole=view"];
     admin.ok(&[&bind[..], &["--serviceaccount=default:viewer"]].concat()).await?;
     let token = admin.ok(&["create", "token", "viewer", "--duration=15m"]).await?;
     for number in 0..cluster.file()?.masters.len() {
         let credentials = Credentials::Token(token.trim());
-        let viewer = kubectl_as(&cluster, &admin, &credentials, Server::Master(number))?;
+        let viewer = kubectl_as(cluster, &admin, &credentials, Server::Master(number))?;
         wait_for("the role", WAIT_TIMEOUT, async || viewer.run(&["get", "pods"]).await?.ok())
             .await?;
         viewer.run(&["get", "secrets"]).await?.fails_with(&["(Forbidden)"])?;
@@ -205,8 +206,8 @@ async fn every_master_knows_tokens_and_roles(cluster: Arc<TestCluster>) -> Resul
     admin.ok(&["delete", "rolebinding/viewer", "serviceaccount/viewer"]).await.map(drop)
 }
 
-async fn admins_act_as_others(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
+async fn admins_act_as_others(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
     has(&admin.ok(&["auth", "whoami"]).await?, &["kubernetes-admin", "system:masters"])?;
     let as_jane = ["--as", "jane", "--as-group", "dev"];
     let who = admin.ok(&[&["auth", "whoami"], &as_jane[..]].concat()).await?;
@@ -218,12 +219,12 @@ async fn admins_act_as_others(cluster: Arc<TestCluster>) -> Result<()> {
     ensure!(admin.run(&can).await?.code == Some(1));
     let bind = ["create", "clusterrolebinding", "devs", "--clusterrole=edit", "--group=dev"];
     admin.ok(&bind).await?;
-    everywhere(&cluster, &admin, &Credentials::Certificate("admin"), &can).await?;
+    everywhere(cluster, &admin, &Credentials::Certificate("admin"), &can).await?;
     admin.ok(&get).await?;
     // An edit role does not reach beyond it.
     let nodes = [&["get", "nodes"], &as_jane[..]].concat();
     admin.run(&nodes).await?.fails_with(&["(Forbidden)"])?;
-    let robot = robot(&cluster, &admin, "actors").await?;
+    let robot = robot(cluster, &admin, "actors").await?;
     robot
         .run(&["get", "pods", "--as", "kubernetes-admin"])
         .await?
@@ -231,16 +232,16 @@ async fn admins_act_as_others(cluster: Arc<TestCluster>) -> Result<()> {
     admin.ok(&["delete", "clusterrolebinding/devs", "namespace/actors"]).await.map(drop)
 }
 
-async fn nobody_gives_what_they_do_not_have(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
-    let robot = robot(&cluster, &admin, "givers").await?;
+async fn nobody_gives_what_they_do_not_have(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
+    let robot = robot(cluster, &admin, "givers").await?;
     let ns = ["-n", "givers"];
     let bind = ["create", "rolebinding", "owner", "--clusterrole=admin"];
     let account = "system:serviceaccount:givers:robot";
     let subject = ["--serviceaccount=givers:robot"];
     admin.ok(&[&bind, &subject[..], &ns[..]].concat()).await?;
     let can = [&["auth", "can-i", "create", "roles", "--as", account], &ns[..]].concat();
-    everywhere(&cluster, &admin, &Credentials::Certificate("admin"), &can).await?;
+    everywhere(cluster, &admin, &Credentials::Certificate("admin"), &can).await?;
     let role =
         |name, resource| [&["create", "role", name, "--verb=get", resource], &ns[..]].concat();
     robot.ok(&role("fine", "--resource=pods")).await?;
@@ -262,9 +263,8 @@ async fn nobody_gives_what_they_do_not_have(cluster: Arc<TestCluster>) -> Result
     admin.ok(&gone).await.map(drop)
 }
 
-async fn agents_reach_what_their_pods_name(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let admin = Kubectl::newest(&cluster).await?;
+async fn agents_reach_what_their_pods_name(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
     for name in ["used", "other"] {
         admin.ok(&["create", "secret", "generic", name, "--from-literal=k=v"]).await?;
     }
@@ -284,11 +284,11 @@ spec:
     admin.apply(&pod).await?;
     admin.ok(&["wait", "pod/user", "--for=condition=Ready", "--timeout=60s"]).await?;
     let agent =
-        |name| kubectl_as(&cluster, &admin, &Credentials::Certificate(name), Server::Endpoint);
+        |name| kubectl_as(cluster, &admin, &Credentials::Certificate(name), Server::Endpoint);
     let (own, other) = (agent("node-n1")?, agent("node-n2")?);
     has(&own.ok(&["auth", "whoami"]).await?, &["system:node:n1", "system:nodes"])?;
     let certificate = Credentials::Certificate("node-n1");
-    everywhere(&cluster, &admin, &certificate, &["get", "secret", "used"]).await?;
+    everywhere(cluster, &admin, &certificate, &["get", "secret", "used"]).await?;
     own.ok(&["get", "nodes"]).await?;
     let words = "User \"system:node:n2\" cannot get resource \"secrets\"";
     other.run(&["get", "secret", "used"]).await?.fails_with(&["(Forbidden)", words])?;
@@ -309,7 +309,7 @@ spec:
     let of_pod = [&bound[..], &["--bound-object-name=user"]].concat();
     other.run(&of_pod).await?.fails_with(&["forbidden"])?;
     let token = own.ok(&of_pod).await?;
-    let inside = kubectl_as(&cluster, &admin, &Credentials::Token(token.trim()), Server::Endpoint)?;
+    let inside = kubectl_as(cluster, &admin, &Credentials::Token(token.trim()), Server::Endpoint)?;
     let who = inside.ok(&["auth", "whoami"]).await?;
     has(&who, &["system:serviceaccount:default:default", "pod-name", "user"])?;
     admin.ok(&["delete", "pod/user", "secret/used", "secret/other", "--now"]).await?;
@@ -331,8 +331,8 @@ async fn etcdctl_as(cluster: &TestCluster, certificate: &str, args: &[&str]) -> 
     etcdctl::etcdctl(&url, &[&flags[..], args].concat(), None).await
 }
 
-async fn the_store_is_for_masters(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
+async fn the_store_is_for_masters(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
     admin.ok(&["create", "secret", "generic", "hidden", "--from-literal=k=v"]).await?;
     let secrets = ["get", "/registry/secrets", "--prefix", "--keys-only"];
     for certificate in ["node-n1", "node"] {
@@ -346,17 +346,17 @@ async fn the_store_is_for_masters(cluster: Arc<TestCluster>) -> Result<()> {
             &["user", "add", "eve:eve"],
             &["member", "list"],
         ] {
-            etcdctl_as(&cluster, certificate, args).await?.fails_with(&["permission denied"])?;
+            etcdctl_as(cluster, certificate, args).await?.fails_with(&["permission denied"])?;
         }
     }
-    has(&etcdctl_as(&cluster, "admin", &secrets).await?.ok()?, &["default/hidden"])?;
-    etcdctl_as(&cluster, "admin", &["put", "own", "x"]).await?.ok()?;
-    etcdctl_as(&cluster, "admin", &["del", "own"]).await?.ok()?;
+    has(&etcdctl_as(cluster, "admin", &secrets).await?.ok()?, &["default/hidden"])?;
+    etcdctl_as(cluster, "admin", &["put", "own", "x"]).await?.ok()?;
+    etcdctl_as(cluster, "admin", &["del", "own"]).await?.ok()?;
     admin.ok(&["delete", "secret", "hidden"]).await.map(drop)
 }
 
 /// `quorate` with another certificate than the administrator's.
-async fn the_native_api_asks_the_same(cluster: Arc<TestCluster>) -> Result<()> {
+async fn the_native_api_asks_the_same(cluster: &TestCluster) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let pki = folder.path().join("pki");
     std::fs::create_dir(&pki)?;
@@ -382,8 +382,8 @@ async fn the_native_api_asks_the_same(cluster: Arc<TestCluster>) -> Result<()> {
 
 /// What a client in a pod uses: the Service, the authority's certificate, and a token. (That tokens
 /// are mounted is the agents' matter.)
-async fn pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
+async fn pods_reach_the_masters(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
     let ca = std::fs::read_to_string(cluster.dir().join("pki/ca.crt"))?;
     admin.ok(&["create", "namespace", "inside"]).await?;
     let map = ["get", "cm", "kube-root-ca.crt", "-n", "inside", "-o", "jsonpath={.data.ca\\.crt}"];
@@ -394,14 +394,15 @@ async fn pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
     .await?;
     let address = ["get", "service", "kubernetes", "-o", "jsonpath={.spec.clusterIP}"];
     let address = admin.ok(&address).await?;
-    let token = admin.ok(&["create", "token", "default", "-n", "inside"]).await?;
+    // A controller creates the account.
+    let create = async || admin.ok(&["create", "token", "default", "-n", "inside"]).await;
+    let token = cluster.wait("a token", create).await?;
     let credentials = Credentials::Token(token.trim());
-    let inside = kubectl_as(&cluster, &admin, &credentials, Server::Service(address.trim()))?;
+    let inside = kubectl_as(cluster, &admin, &credentials, Server::Service(address.trim()))?;
     let (who, _) =
         wait_for("the service", WAIT_TIMEOUT, async || inside.ok(&["auth", "whoami"]).await)
             .await?;
     has(&who, &["system:serviceaccount:inside:default"])?;
-    build_web_image(WEB_IMAGE).await?;
     // It waits for its input: what is printed before kubectl has attached, kubectl does not see.
     let probe = "read go; nc -w 5 $KUBERNETES_SERVICE_HOST $KUBERNETES_SERVICE_PORT </dev/null \
                  && echo reached";
@@ -411,10 +412,10 @@ async fn pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
     admin.ok(&["delete", "namespace", "inside"]).await.map(drop)
 }
 
-async fn strangers_are_turned_away(cluster: Arc<TestCluster>) -> Result<()> {
-    let admin = Kubectl::newest(&cluster).await?;
+async fn strangers_are_turned_away(cluster: &TestCluster) -> Result<()> {
+    let admin = Kubectl::newest(cluster).await?;
     // With nothing at all kubectl asks for a name before it asks the server.
-    let stranger = kubectl_as(&cluster, &admin, &Credentials::Token("nonsense"), Server::Endpoint)?;
+    let stranger = kubectl_as(cluster, &admin, &Credentials::Token("nonsense"), Server::Endpoint)?;
     let raw = async |path: &str| stranger.run(&["get", "--raw", path]).await;
     has(&raw("/livez").await?.ok()?, &["ok"])?;
     has(&raw("/version").await?.ok()?, &["gitVersion"])?;
@@ -424,8 +425,8 @@ async fn strangers_are_turned_away(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn owners_of_fields_are_respected(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn owners_of_fields_are_respected(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let map = |data: &str| {
         format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: owned}}\ndata: {data}\n")
     };

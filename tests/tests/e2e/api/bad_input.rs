@@ -2,11 +2,11 @@
 //! exit code.
 
 use std::net::{Ipv4Addr, TcpListener};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context, Result, ensure};
 use quorate_client::WriteOptions;
 use quorate_test_programs::writer::config_map;
@@ -39,34 +39,34 @@ async fn apply_fails(cluster: &TestCluster, text: &str, parts: &[&str]) -> Resul
     output.within(ERROR_TIMEOUT)?.fails_with(parts).map(drop)
 }
 
-async fn malformed_yaml(cluster: Arc<TestCluster>) -> Result<()> {
-    apply_fails(&cluster, "apiVersion: v1\nkind: [unclosed\n", &["line"]).await?;
-    apply_fails(&cluster, "just text", &["document 1"]).await?;
-    apply_fails(&cluster, "", &["no objects"]).await?;
+async fn malformed_yaml(cluster: &TestCluster) -> Result<()> {
+    apply_fails(cluster, "apiVersion: v1\nkind: [unclosed\n", &["line"]).await?;
+    apply_fails(cluster, "just text", &["document 1"]).await?;
+    apply_fails(cluster, "", &["no objects"]).await?;
     cluster.quorate(&["apply", "-f", "/no/such/file"]).await?.fails_with(&["/no/such/file"])?;
     Ok(())
 }
 
-async fn unknown_kind_and_unknown_field(cluster: Arc<TestCluster>) -> Result<()> {
+async fn unknown_kind_and_unknown_field(cluster: &TestCluster) -> Result<()> {
     let good = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: beside}\n---\n";
     let kind = format!("{good}apiVersion: v1\nkind: Gadget\nmetadata: {{name: x}}\n");
-    apply_fails(&cluster, &kind, &["gadget", "document 2"]).await?;
+    apply_fails(cluster, &kind, &["gadget", "document 2"]).await?;
     let field = format!(
         "{good}apiVersion: v1\nkind: Pod\nmetadata: {{name: x}}\nspec:\n  containers:\n  - name: c\n    \
          image: i\n    imagePullPolice: Never\n"
     );
-    apply_fails(&cluster, &field, &["spec.containers[0].imagePullPolice", "document 2"]).await?;
+    apply_fails(cluster, &field, &["spec.containers[0].imagePullPolice", "document 2"]).await?;
     cluster.quorate(&["get", "gadgets"]).await?.fails_with(&["gadgets"]).map(drop)
 }
 
-async fn wrong_values_are_all_named(cluster: Arc<TestCluster>) -> Result<()> {
+async fn wrong_values_are_all_named(cluster: &TestCluster) -> Result<()> {
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: Bad_Name}\nspec:\n  containers:\n  \
                - {name: c, image: i, resources: {requests: {cpu: much}}}\n  - {name: c, image: i}\n";
     let parts = ["metadata.name", "spec.containers[1].name"];
-    apply_fails(&cluster, pod, &parts).await
+    apply_fails(cluster, pod, &parts).await
 }
 
-async fn conflicting_revision(cluster: Arc<TestCluster>) -> Result<()> {
+async fn conflicting_revision(cluster: &TestCluster) -> Result<()> {
     let client = cluster.client()?;
     let options = WriteOptions::default();
     let first = client.create(&config_map("contested", "x", "1"), &options).await?;
@@ -80,7 +80,7 @@ async fn conflicting_revision(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn request_over_the_size_limit(cluster: Arc<TestCluster>) -> Result<()> {
+async fn request_over_the_size_limit(cluster: &TestCluster) -> Result<()> {
     let client = cluster.client()?;
     let huge = config_map("huge", "x", &"x".repeat(4 << 20));
     let error = client.create(&huge, &WriteOptions::default()).await.err().context("accepted")?;
@@ -90,39 +90,30 @@ async fn request_over_the_size_limit(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn unknown_image(cluster: Arc<TestCluster>) -> Result<()> {
-    cluster.quorate(&["run", "lost", "--image", "quorate-no-such-image:1"]).await?.ok()?;
+async fn unknown_image(cluster: &TestCluster) -> Result<()> {
+    cluster.ok(&["run", "lost", "--image", "quorate-no-such-image:1"]).await?;
     cluster
         .wait("the pod says that its image cannot be had", async || {
-            let table = cluster.quorate(&["get", "pods"]).await?.ok()?;
+            let table = cluster.ok(&["get", "pods"]).await?;
             let line = table.lines().find(|line| line.starts_with("lost ")).unwrap_or_default();
             ensure!(line.contains("ErrImagePull") || line.contains("ImagePullBackOff"), "{table}");
-            let described = cluster.quorate(&["describe", "pod", "lost"]).await?.ok()?;
+            let described = cluster.ok(&["describe", "pod", "lost"]).await?;
             ensure!(described.contains("quorate-no-such-image:1"), "{described}");
             Ok(())
         })
         .await?;
-    cluster.quorate(&["delete", "pod", "lost"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "lost"]).await.map(drop)
 }
 
-async fn a_pod_that_fits_nowhere(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_pod_that_fits_nowhere(cluster: &TestCluster) -> Result<()> {
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: giant}\nspec:\n  containers:\n  \
                - {name: c, image: i, resources: {requests: {cpu: 5000}}}\n";
     cluster.apply(pod).await?;
-    cluster
-        .wait("the pod says why it waits", async || {
-            let described = cluster.quorate(&["describe", "pod", "giant"]).await?.ok()?;
-            ensure!(
-                described.contains("cpu") && described.contains("FailedScheduling"),
-                "{described}"
-            );
-            Ok(())
-        })
-        .await?;
-    cluster.quorate(&["delete", "pod", "giant"]).await?.ok().map(drop)
+    cluster.wait_prints(&["describe", "pod", "giant"], &["cpu", "FailedScheduling"]).await?;
+    cluster.ok(&["delete", "pod", "giant"]).await.map(drop)
 }
 
-async fn one_of_three_masters(cluster: Arc<TestCluster>) -> Result<()> {
+async fn one_of_three_masters(cluster: &TestCluster) -> Result<()> {
     // A follower stays: one that leads would take the write for a moment longer, and say something
     // else in the end.
     let leader = cluster.leader().await?;
@@ -145,7 +136,7 @@ async fn one_of_three_masters(cluster: Arc<TestCluster>) -> Result<()> {
     cluster.heal().await
 }
 
-async fn no_master_at_all(cluster: Arc<TestCluster>) -> Result<()> {
+async fn no_master_at_all(cluster: &TestCluster) -> Result<()> {
     for master in ["m1", "m2", "m3"] {
         cluster.kill(master).await?;
     }
@@ -167,20 +158,20 @@ async fn up_fails(more: &[&str], base: u16, parts: &[&str]) -> Result<()> {
     up.within(ERROR_TIMEOUT)?.fails_with(parts).map(drop)
 }
 
-async fn docker_is_not_running(_: Arc<TestCluster>) -> Result<()> {
+async fn docker_is_not_running(_: &TestCluster) -> Result<()> {
     let ports = PortBase::reserve(3)?;
     let docker = ["--docker", "unix:///nonexistent.sock"];
     up_fails(&docker, ports.number(), &["docker", "nonexistent.sock"]).await
 }
 
-async fn port_is_taken(_: Arc<TestCluster>) -> Result<()> {
+async fn port_is_taken(_: &TestCluster) -> Result<()> {
     let ports = PortBase::reserve(3)?;
     let taken = ports.number() + 2;
     let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, taken))?;
     up_fails(&["--nodes", "0"], ports.number(), &[&taken.to_string(), "--port-base"]).await
 }
 
-async fn data_of_another_cluster(cluster: Arc<TestCluster>) -> Result<()> {
+async fn data_of_another_cluster(cluster: &TestCluster) -> Result<()> {
     let file = cluster.file()?;
     let m1 = file.masters.iter().find(|m| m.name == "m1").context("no m1")?;
     cluster.kill("m1").await?;
@@ -204,7 +195,7 @@ async fn data_of_another_cluster(cluster: Arc<TestCluster>) -> Result<()> {
     cluster.heal().await
 }
 
-async fn no_cluster_known(_: Arc<TestCluster>) -> Result<()> {
+async fn no_cluster_known(_: &TestCluster) -> Result<()> {
     let temp = tempfile::tempdir()?;
     let env = [("XDG_STATE_HOME", temp.path().as_os_str())];
     let output = process::run(process::binary()?, &["get", "pods"], &env, None).await?;

@@ -1,16 +1,15 @@
 //! Smoke tests: a cluster starts, reports its status, and serves objects through the CLI.
 
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::{TestCluster, http};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::Command;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -31,24 +30,19 @@ fn map(name: &str, value: &str) -> String {
     )
 }
 
-async fn get(cluster: &TestCluster, what: &[&str]) -> Result<Value> {
-    let args = [&["get"], what, &["-o", "json"]].concat();
-    cluster.quorate(&args).await?.json()
-}
-
-async fn status_and_nodes(cluster: Arc<TestCluster>) -> Result<()> {
+async fn status_and_nodes(cluster: &TestCluster) -> Result<()> {
     // Asked again when they differ: an election may come between two looks.
     cluster
         .wait("the status says who leads", async || {
             let leader = cluster.leader().await?;
-            let status = cluster.quorate(&["status"]).await?.ok()?;
+            let status = cluster.ok(&["status"]).await?;
             ensure!(status.contains(&format!("\nLeader:    {leader} (term ")), "{status}");
-            let json = cluster.quorate(&["status", "-o", "json"]).await?.json()?;
+            let json = cluster.json(&["status"]).await?;
             ensure!(json["leader"] == leader, "{leader}: {json}");
             Ok(())
         })
         .await?;
-    let table = cluster.quorate(&["get", "nodes", "-o", "wide"]).await?.ok()?;
+    let table = cluster.ok(&["get", "nodes", "-o", "wide"]).await?;
     for node in ["n1", "n2"] {
         let line = table.lines().find(|line| line.starts_with(node)).unwrap_or_default();
         ensure!(line.contains("Ready") && !line.contains("NotReady"), "{node}:\n{table}");
@@ -56,53 +50,53 @@ async fn status_and_nodes(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn create_get_delete(cluster: Arc<TestCluster>) -> Result<()> {
+async fn create_get_delete(cluster: &TestCluster) -> Result<()> {
     let created =
         cluster.quorate_with(&["create", "-f", "-"], Some(&map("one", "1"))).await?.ok()?;
     ensure!(created.contains("configmap/one created"), "{created}");
     let again = cluster.quorate_with(&["create", "-f", "-"], Some(&map("one", "2"))).await?;
     again.fails_with(&["already exists"])?;
-    let object = get(&cluster, &["configmap", "one"]).await?;
+    let object = cluster.json(&["get", "configmap", "one"]).await?;
     ensure!(object["data"]["key"] == "1", "{object}");
-    let table = cluster.quorate(&["get", "configmaps"]).await?.ok()?;
+    let table = cluster.ok(&["get", "configmaps"]).await?;
     ensure!(table.starts_with("NAME") && table.contains("\none "), "{table}");
-    cluster.quorate(&["wait", "cm/one", "--for=create", "--timeout=0"]).await?.ok()?;
-    cluster.quorate(&["delete", "configmap", "one"]).await?.ok()?;
+    cluster.ok(&["wait", "cm/one", "--for=create", "--timeout=0"]).await?;
+    cluster.ok(&["delete", "configmap", "one"]).await?;
     cluster.quorate(&["get", "configmap", "one"]).await?.fails_with(&["not found"])?;
     cluster.quorate(&["delete", "configmap", "one"]).await?.fails_with(&["not found"]).map(drop)
 }
 
-async fn apply_changes_only_what_the_file_says(cluster: Arc<TestCluster>) -> Result<()> {
+async fn apply_changes_only_what_the_file_says(cluster: &TestCluster) -> Result<()> {
     let both = format!("{}---\n{}", map("two", "a"), map("three", "b"));
     cluster.apply(&both).await?;
-    let before = get(&cluster, &["cm", "three"]).await?;
-    cluster.quorate(&["label", "cm", "two", "kept=yes"]).await?.ok()?;
+    let before = cluster.json(&["get", "cm", "three"]).await?;
+    cluster.ok(&["label", "cm", "two", "kept=yes"]).await?;
     let changed = format!("{}---\n{}", map("two", "c"), map("three", "b"));
     let printed = cluster.apply(&changed).await?;
     ensure!(printed.contains("configured") && printed.contains("unchanged"), "{printed}");
-    let two = get(&cluster, &["cm", "two"]).await?;
+    let two = cluster.json(&["get", "cm", "two"]).await?;
     ensure!(two["data"]["key"] == "c", "{two}");
     ensure!(two["metadata"]["labels"]["kept"] == "yes", "another writer's label is gone: {two}");
     let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
-    let three = get(&cluster, &["cm", "three"]).await?;
+    let three = cluster.json(&["get", "cm", "three"]).await?;
     ensure!(version(&three) == version(&before), "an unchanged object was written: {three}");
     Ok(())
 }
 
-async fn labels_select(cluster: Arc<TestCluster>) -> Result<()> {
+async fn labels_select(cluster: &TestCluster) -> Result<()> {
     cluster.apply(&map("four", "d")).await?;
-    cluster.quorate(&["label", "cm", "four", "tier=back"]).await?.ok()?;
-    let list = get(&cluster, &["cm", "-l", "tier=back"]).await?;
+    cluster.ok(&["label", "cm", "four", "tier=back"]).await?;
+    let list = cluster.json(&["get", "cm", "-l", "tier=back"]).await?;
     let names: Vec<_> = list["items"].as_array().into_iter().flatten().collect();
     ensure!(names.len() == 1 && names[0]["metadata"]["name"] == "four", "{list}");
-    let all = get(&cluster, &["cm", "-A", "-l", "set=basic,tier notin (back)"]).await?;
+    let all = cluster.json(&["get", "cm", "-A", "-l", "set=basic,tier notin (back)"]).await?;
     ensure!(all["items"].as_array().is_some_and(|items| !items.is_empty()), "{all}");
     ensure!(!all.to_string().contains("\"four\""), "{all}");
     let first = ["get", "cm", "-l", "tier=none", "-o", "jsonpath={.items[0].metadata.name}"];
     cluster.quorate(&first).await?.fails_with(&["array index out of bounds"]).map(drop)
 }
 
-async fn watch_sees_changes(cluster: Arc<TestCluster>) -> Result<()> {
+async fn watch_sees_changes(cluster: &TestCluster) -> Result<()> {
     use quorate_client::WatchOptions;
     use quorate_objects::kinds::CONFIG_MAP;
 
@@ -123,7 +117,7 @@ async fn watch_sees_changes(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn every_master_answers_for_itself(cluster: Arc<TestCluster>) -> Result<()> {
+async fn every_master_answers_for_itself(cluster: &TestCluster) -> Result<()> {
     for master in cluster.file()?.masters {
         let status = cluster.status_of(&master.name).await?;
         ensure!(status.name == master.name && status.members.len() == 3, "{status:?}");
@@ -133,14 +127,9 @@ async fn every_master_answers_for_itself(cluster: Arc<TestCluster>) -> Result<()
 }
 
 /// Through `quorate proxy`, as a browser has no certificate.
-async fn the_web_page_works_while_a_master_dies(cluster: Arc<TestCluster>) -> Result<()> {
+async fn the_web_page_works_while_a_master_dies(cluster: &TestCluster) -> Result<()> {
     const LIMIT: Duration = Duration::from_secs(10);
-    let mut proxy = Command::new(cluster.binary())
-        .args(["proxy", "--port", "0", "--cluster"])
-        .arg(cluster.dir())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
+    let mut proxy = cluster.spawn(&["proxy", "--port", "0"], Stdio::null())?;
     let mut said = BufReader::new(proxy.stdout.take().context("stdout")?).lines();
     let first = said.next_line().await?.context("it says nothing")?;
     let address = first.rsplit(' ').next().context("no address")?.parse()?;

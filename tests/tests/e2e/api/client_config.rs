@@ -3,10 +3,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
@@ -66,7 +66,7 @@ async fn run_program(cluster: &TestCluster, files: &[&Path]) -> Result<String> {
     cluster.wait("the program succeeds", run).await
 }
 
-async fn the_rust_client_reads_kubeconfigs(cluster: Arc<TestCluster>) -> Result<()> {
+async fn the_rust_client_reads_kubeconfigs(cluster: &TestCluster) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let write = |name: &str, text: &str| {
         let path = dir.path().join(name);
@@ -76,11 +76,11 @@ async fn the_rust_client_reads_kubeconfigs(cluster: Arc<TestCluster>) -> Result<
     let failover = cluster.kubeconfig();
     let balancer = write("balancer", &cluster.passthrough_kubeconfig().await?)?;
     for admin in [&failover, &balancer] {
-        has(&run_program(&cluster, &[admin]).await?, &["admin in default"])?;
+        has(&run_program(cluster, &[admin]).await?, &["admin in default"])?;
     }
     let add = ["user", "add", "rust-reader", "--role", "view", "-n", "rust-user"];
-    let user = write("user", &cluster.quorate(&add).await?.ok()?)?;
-    has(&run_program(&cluster, &[&user, &failover]).await?, &["rust-reader in rust-user"])?;
+    let user = write("user", &cluster.ok(&add).await?)?;
+    has(&run_program(cluster, &[&user, &failover]).await?, &["rust-reader in rust-user"])?;
 
     let pki = cluster.dir().join("pki");
     let overlay = json!({
@@ -110,10 +110,10 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: view}
 subjects: [{kind: ServiceAccount, name: reader, namespace: rust-pod}]
 ";
 
-async fn the_rust_client_uses_a_service_account(cluster: Arc<TestCluster>) -> Result<()> {
+async fn the_rust_client_uses_a_service_account(cluster: &TestCluster) -> Result<()> {
     cluster.apply(ACCOUNTS).await?;
     let dir = tempfile::tempdir()?;
-    fs::write(dir.path().join("token"), token(&cluster, "reader").await?)?;
+    fs::write(dir.path().join("token"), token(cluster, "reader").await?)?;
     fs::write(dir.path().join("namespace"), "rust-pod")?;
     fs::copy(cluster.dir().join("pki/ca.crt"), dir.path().join("ca.crt"))?;
     let server = cluster.file()?.masters.first().context("no master")?.url.clone();
@@ -130,7 +130,7 @@ async fn the_rust_client_uses_a_service_account(cluster: Arc<TestCluster>) -> Re
     ensure!(secret.is_err_and(|error| error.code == Code::PermissionDenied));
 
     for (token, expected) in [
-        (token(&cluster, "other").await?, "\"system:serviceaccount:rust-pod:other\" cannot get"),
+        (token(cluster, "other").await?, "\"system:serviceaccount:rust-pod:other\" cannot get"),
         ("expired".to_owned(), "kubectl create token"),
     ] {
         fs::write(dir.path().join("token"), token)?;

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::manifests::{self, shell};
+use crate::support::{ClusterExt as _, kube_client};
 use anyhow::{Context, Result, ensure};
 use futures::{AsyncBufReadExt as _, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{DeleteParams, ListParams, LogParams, Patch, PatchParams, PostParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::controller::{Action, Config as ControllerConfig};
 use kube::runtime::{Controller, WatchStreamExt as _, reflector, watcher};
 use kube::{Api, Client, ResourceExt as _};
@@ -35,12 +36,6 @@ pub(super) fn cases() -> Vec<Case> {
 /// For what takes a moment.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn connect(kubeconfig: &str) -> Result<Client> {
-    let file = Kubeconfig::from_yaml(kubeconfig)?;
-    let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-    Ok(Client::try_from(config)?)
-}
-
 fn config_map(name: &str, by: &str, number: u32) -> Result<ConfigMap> {
     Ok(serde_json::from_str(&config_map_json(name, by, number).to_string())?)
 }
@@ -52,8 +47,8 @@ fn config_map_json(name: &str, by: &str, number: u32) -> Value {
     })
 }
 
-async fn kube_writes_reads_pages_and_follows_logs(cluster: Arc<TestCluster>) -> Result<()> {
-    let client = connect(&std::fs::read_to_string(cluster.kubeconfig())?).await?;
+async fn kube_writes_reads_pages_and_follows_logs(cluster: &TestCluster) -> Result<()> {
+    let client = kube_client(&std::fs::read_to_string(cluster.kubeconfig())?).await?;
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
     for number in 0..7 {
         let name = format!("page-{number}");
@@ -122,19 +117,14 @@ async fn patches(maps: &Api<ConfigMap>) -> Result<()> {
 }
 
 async fn logs(client: &Client) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
     let pods: Api<Pod> = Api::default_namespaced(client.clone());
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "speaker"},
-        "spec": {
-            "terminationGracePeriodSeconds": 1, "restartPolicy": "Never",
-            "containers": [{
-                "name": "main", "image": WEB_IMAGE,
-                "command": ["/bin/sh", "-c", "for i in 1 2 3; do echo line $i; sleep 1; done"],
-            }],
-        },
-    });
-    pods.create(&PostParams::default(), &serde_json::from_str(&pod.to_string())?).await?;
+    let main = shell("main", "for i in 1 2 3; do echo line $i; sleep 1; done");
+    let pod = manifests::pod(
+        "speaker",
+        "speaker",
+        json!({"restartPolicy": "Never", "containers": [main]}),
+    );
+    pods.create(&PostParams::default(), &serde_json::from_str(&pod)?).await?;
     wait_for("the pod has begun", WAIT_TIMEOUT, async || {
         let phase = pods.get("speaker").await?.status.and_then(|status| status.phase);
         ensure!(matches!(phase.as_deref(), Some("Running" | "Succeeded")), "{phase:?}");
@@ -154,10 +144,8 @@ async fn logs(client: &Client) -> Result<()> {
 }
 
 /// Kills the leader, and brings it back.
-async fn kill_leader(cluster: &TestCluster) -> Result<()> {
-    let leader = cluster.leader().await?;
-    cluster.kill(&leader).await?;
-    cluster.wait_leader(&leader).await?;
+pub(super) async fn kill_leader(cluster: &TestCluster) -> Result<()> {
+    cluster.fail_over().await?;
     cluster.heal().await
 }
 
@@ -182,8 +170,8 @@ struct Seen {
 const OBJECTS: u32 = 5;
 const ROUNDS: u32 = 40;
 
-async fn a_reflector_misses_nothing_while_leaders_die(cluster: Arc<TestCluster>) -> Result<()> {
-    let client = connect(&cluster.passthrough_kubeconfig().await?).await?;
+async fn a_reflector_misses_nothing_while_leaders_die(cluster: &TestCluster) -> Result<()> {
+    let client = kube_client(&cluster.passthrough_kubeconfig().await?).await?;
     let maps: Api<ConfigMap> = Api::default_namespaced(client);
     for object in 0..OBJECTS {
         let made = config_map(&format!("seen-{object}"), "reflector", 0)?;
@@ -220,8 +208,8 @@ async fn a_reflector_misses_nothing_while_leaders_die(cluster: Arc<TestCluster>)
         anyhow::Ok(())
     };
     let deaths = async {
-        kill_leader(&cluster).await?;
-        kill_leader(&cluster).await
+        kill_leader(cluster).await?;
+        kill_leader(cluster).await
     };
     tokio::try_join!(writes, deaths)?;
     // One more of each: it comes after all the others.
@@ -248,14 +236,9 @@ async fn a_reflector_misses_nothing_while_leaders_die(cluster: Arc<TestCluster>)
     Ok(())
 }
 
-/// What the controller below shares with its reconciler.
-struct Shared {
-    client: Client,
-}
-
 /// Keeps one Secret for each ConfigMap: its number, doubled.
-async fn double(map: Arc<ConfigMap>, shared: Arc<Shared>) -> Result<Action, kube::Error> {
-    let secrets: Api<Secret> = Api::default_namespaced(shared.client.clone());
+async fn double(map: Arc<ConfigMap>, client: Arc<Client>) -> Result<Action, kube::Error> {
+    let secrets: Api<Secret> = Api::default_namespaced(Client::clone(&client));
     let number = map.data.iter().flatten().find(|(key, _)| *key == "n");
     let number: u32 = number.and_then(|(_, text)| text.parse().ok()).unwrap_or(0);
     let name = map.name_any();
@@ -275,19 +258,15 @@ async fn double(map: Arc<ConfigMap>, shared: Arc<Shared>) -> Result<Action, kube
     Ok(Action::await_change())
 }
 
-async fn a_controller_goes_on_while_leaders_die(cluster: Arc<TestCluster>) -> Result<()> {
-    let client = connect(&cluster.passthrough_kubeconfig().await?).await?;
+async fn a_controller_goes_on_while_leaders_die(cluster: &TestCluster) -> Result<()> {
+    let client = kube_client(&cluster.passthrough_kubeconfig().await?).await?;
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
     let secrets: Api<Secret> = Api::default_namespaced(client.clone());
     let config = watcher::Config::default().labels("by=controller");
     let controller = Controller::new(maps.clone(), config)
         .owns(secrets.clone(), watcher::Config::default())
         .with_config(ControllerConfig::default().concurrency(4))
-        .run(
-            double,
-            |_, _, _| Action::requeue(Duration::from_millis(500)),
-            Arc::new(Shared { client }),
-        );
+        .run(double, |_, _, _| Action::requeue(Duration::from_millis(500)), Arc::new(client));
     let task = tokio::spawn(controller.for_each(|_| async {}));
     for object in 0..OBJECTS {
         let made = config_map(&format!("work-{object}"), "controller", 0)?;
@@ -301,7 +280,7 @@ async fn a_controller_goes_on_while_leaders_die(cluster: Arc<TestCluster>) -> Re
         }
         anyhow::Ok(())
     };
-    tokio::try_join!(writes, kill_leader(&cluster))?;
+    tokio::try_join!(writes, kill_leader(cluster))?;
     doubled(&secrets, 20).await?;
     // What it owns comes back; what it does not own any more goes.
     secrets.delete("work-0", &DeleteParams::default()).await?;
@@ -340,10 +319,9 @@ fn chart() -> Result<&'static str> {
     Ok(chart)
 }
 
-async fn helm_installs_upgrades_and_rolls_back(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn helm_installs_upgrades_and_rolls_back(cluster: &TestCluster) -> Result<()> {
     build_web_image(WEB_IMAGE_2).await?;
-    let (helm, k, chart) = (Helm::open(&cluster)?, Kubectl::newest(&cluster).await?, chart()?);
+    let (helm, k, chart) = (Helm::open(cluster)?, Kubectl::newest(cluster).await?, chart()?);
     let image = format!("image={WEB_IMAGE}");
     let install = ["install", "shop", chart, "--set", &image, "--wait", "--timeout=60s"];
     has(&helm.ok(&install).await?, &["STATUS: deployed", "REVISION: 1", "Thank you"])?;
@@ -391,9 +369,8 @@ async fn helm_installs_upgrades_and_rolls_back(cluster: Arc<TestCluster>) -> Res
     k.ok(&["delete", "job", "shop-prepare", "--ignore-not-found"]).await.map(drop)
 }
 
-async fn helm_says_what_failed(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let (helm, chart) = (Helm::open(&cluster)?, chart()?);
+async fn helm_says_what_failed(cluster: &TestCluster) -> Result<()> {
+    let (helm, chart) = (Helm::open(cluster)?, chart()?);
     let image = format!("image={WEB_IMAGE}");
     let install = ["install", "sad", chart, "--set", &image, "--set", "hook=false"];
     let failed = helm.run(&[&install[..], &["--timeout=60s"]].concat()).await?;
@@ -406,6 +383,6 @@ async fn helm_says_what_failed(cluster: Arc<TestCluster>) -> Result<()> {
     let refused = helm.run(&[&install[..], &wrong].concat()).await?;
     refused.fails_with(&["spec.replicas", "greater than or equal to 0"])?;
     ensure!(!helm.ok(&["list", "-a"]).await?.contains("sad"));
-    let k = Kubectl::newest(&cluster).await?;
+    let k = Kubectl::newest(cluster).await?;
     k.ok(&["delete", "job", "sad-prepare", "--ignore-not-found"]).await.map(drop)
 }

@@ -4,19 +4,20 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::clients::kill_leader;
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, kube_client};
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::controller::Action;
 use kube::runtime::{Controller, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use quorate_test_programs::Kubectl;
 use quorate_test_programs::pinned;
-use quorate_testkit::process::{binary, has};
+use quorate_testkit::process::has;
 use quorate_testkit::{TestCluster, wait_for};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -60,8 +61,8 @@ async fn define(k: &Kubectl) -> Result<()> {
     k.ok(&established).await.map(drop)
 }
 
-async fn kubectl_handles_custom_kinds_like_all_others(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn kubectl_handles_custom_kinds_like_all_others(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     has(&k.apply(DEFINITION).await?, &["crontabs.stable.example.com created"])?;
     define(&k).await?;
     has(&k.apply(DEFINITION).await?, &["unchanged"])?;
@@ -136,8 +137,8 @@ async fn applied_by_the_server(k: &Kubectl) -> Result<()> {
     conflict.fails_with(&["conflict with \"x\"", ".spec.replicas"]).map(drop)
 }
 
-async fn mistakes_are_refused_with_their_place(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn mistakes_are_refused_with_their_place(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     define(&k).await?;
     let create = async |manifest: &str| k.run_with(&["create", "-f", "-"], Some(manifest)).await;
     create(&tab("bad", 99)).await?.fails_with(&[
@@ -177,8 +178,8 @@ async fn mistakes_are_refused_with_their_place(cluster: Arc<TestCluster>) -> Res
     k.ok(&["delete", "crd", "tabs.stable.example.com"]).await.map(drop)
 }
 
-async fn every_master_serves_them(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn every_master_serves_them(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let k = k.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     define(&k).await?;
     k.apply(&tab("shared", 2)).await?;
@@ -200,9 +201,9 @@ fn renamed(manifest: &str) -> String {
 }
 
 /// The kind is called `Service`, as a built-in one is.
-async fn the_cli_handles_custom_kinds_as_kubectl_does(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
-    let q = async |args: &[&str]| cluster.quorate(args).await?.ok();
+async fn the_cli_handles_custom_kinds_as_kubectl_does(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
+    let q = async |args: &[&str]| cluster.ok(args).await;
     let apply = async |text: &str| cluster.quorate_with(&["apply", "-f", "-"], Some(text)).await;
     let one = renamed(&tab("one", 3));
     let two = renamed(&tab("two", 1)).replace("/v1", "/v1beta1");
@@ -224,12 +225,8 @@ async fn the_cli_handles_custom_kinds_as_kubectl_does(cluster: Arc<TestCluster>)
     q(&["events", "--for", "csvc/one"]).await?;
     has(&q(&["label", "csvc", "one", "tier=x"]).await?, &["labeled"])?;
 
-    let mut watch = tokio::process::Command::new(binary()?)
-        .args(["get", "csvc", "one", "-w", "-o", "jsonpath={.spec.replicas}", "--cluster"])
-        .arg(cluster.dir())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
+    let watch = ["get", "csvc", "one", "-w", "-o", "jsonpath={.spec.replicas}"];
+    let mut watch = cluster.spawn(&watch, Stdio::null())?;
     let mut lines = BufReader::new(watch.stdout.take().context("no output")?).lines();
     ensure!(timeout(WAIT_TIMEOUT, lines.next_line()).await??.as_deref() == Some("3"));
     // Each tool removes the field that the other one applied.
@@ -253,8 +250,8 @@ async fn the_cli_handles_custom_kinds_as_kubectl_does(cluster: Arc<TestCluster>)
     cluster.quorate_with(&delete_again, Some(&file)).await?.ok().map(drop)
 }
 
-async fn the_cli_reads_what_kubectl_reads(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn the_cli_reads_what_kubectl_reads(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let head = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
     let json = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}});
     let texts = [
@@ -282,10 +279,10 @@ async fn the_cli_reads_what_kubectl_reads(cluster: Arc<TestCluster>) -> Result<(
     );
     for bytes in texts.map(String::into_bytes).into_iter().chain([utf16]) {
         std::fs::write(path, bytes)?;
-        let (ours, theirs) = (cluster.quorate(&fields).await?.ok()?, k.ok(&fields).await?);
+        let (ours, theirs) = (cluster.ok(&fields).await?, k.ok(&fields).await?);
         ensure!(ours == theirs, "quorate read {ours}, kubectl {theirs}");
         // The CLI's YAML output, too, means the same to kubectl.
-        let yaml = cluster.quorate(&create("yaml")).await?.ok()?;
+        let yaml = cluster.ok(&create("yaml")).await?;
         std::fs::write(path, yaml.replace("apiVersion:", "---\napiVersion:"))?;
         let printed = k.ok(&fields).await?;
         ensure!(printed == theirs, "kubectl read {printed} from {yaml}, not {theirs}");
@@ -295,21 +292,11 @@ async fn the_cli_reads_what_kubectl_reads(cluster: Arc<TestCluster>) -> Result<(
 
 /// Uses the TCP pass-through, so that the client has to resume its own watches.
 async fn connect(cluster: &TestCluster) -> Result<Client> {
-    let file = Kubeconfig::from_yaml(&cluster.passthrough_kubeconfig().await?)?;
-    let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-    Ok(Client::try_from(config)?)
+    kube_client(&cluster.passthrough_kubeconfig().await?).await
 }
 
 fn resource() -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("stable.example.com", "v1", "CronTab"))
-}
-
-/// Kills the leader, and brings it back.
-async fn kill_leader(cluster: &TestCluster) -> Result<()> {
-    let leader = cluster.leader().await?;
-    cluster.kill(&leader).await?;
-    cluster.wait_leader(&leader).await?;
-    cluster.heal().await
 }
 
 /// Sets the replicas of all, one after the other, while the leader dies.
@@ -373,11 +360,11 @@ async fn reconcile(tab: Arc<DynamicObject>, client: Arc<Client>) -> Result<Actio
 }
 
 async fn a_controller_of_kube_reconciles_them_while_leaders_die(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+    let k = Kubectl::newest(cluster).await?;
     define(&k).await?;
-    let client = connect(&cluster).await?;
+    let client = connect(cluster).await?;
     let tabs: Api<DynamicObject> = Api::default_namespaced_with(client.clone(), &resource());
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
     let config = watcher::Config::default();
@@ -389,7 +376,7 @@ async fn a_controller_of_kube_reconciles_them_while_leaders_die(
     for name in &names {
         k.apply(&tab(name, 1)).await?;
     }
-    change_all(&cluster, &tabs, &names).await?;
+    change_all(cluster, &tabs, &names).await?;
     reconciled(&tabs, &names).await?;
     k.ok(&["delete", "cm", "kube-0"]).await?;
     wait_for("what it owns comes back", WAIT_TIMEOUT, async || Ok(maps.get("kube-0").await?))
@@ -407,9 +394,9 @@ async fn a_controller_of_kube_reconciles_them_while_leaders_die(
 }
 
 async fn an_operator_of_kopf_reconciles_them_while_leaders_die(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+    let k = Kubectl::newest(cluster).await?;
     define(&k).await?;
     let kopf = pinned::program("python-client")?.with_file_name("kopf");
     let log = cluster.dir().join("kopf.log");
@@ -425,14 +412,14 @@ async fn an_operator_of_kopf_reconciles_them_while_leaders_die(
         .stderr(file)
         .kill_on_drop(true)
         .spawn()?;
-    let client = connect(&cluster).await?;
+    let client = connect(cluster).await?;
     let tabs: Api<DynamicObject> = Api::default_namespaced_with(client, &resource());
     let names: Vec<String> = (0..3).map(|number| format!("kopf-{number}")).collect();
     for name in &names {
         k.apply(&tab(name, 1)).await?;
     }
     let told = || std::fs::read_to_string(&log).unwrap_or_default();
-    change_all(&cluster, &tabs, &names).await?;
+    change_all(cluster, &tabs, &names).await?;
     reconciled(&tabs, &names).await.with_context(told)?;
     // It holds its objects with a finalizer, and lets them go.
     has(&k.ok(&["get", "ct", "kopf-0", "-o", "yaml"]).await?, &["finalizers:", "kopf"])?;
@@ -442,8 +429,8 @@ async fn an_operator_of_kopf_reconciles_them_while_leaders_die(
     Ok(())
 }
 
-async fn with_the_definition_go_its_objects(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn with_the_definition_go_its_objects(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     define(&k).await?;
     k.apply(&tab("last", 1)).await?;
     has(&k.ok(&["delete", "crd", CRD, "--timeout=60s"]).await?, &["deleted"])?;

@@ -3,14 +3,13 @@
 
 use std::path::absolute;
 use std::process::Stdio;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_test_programs::pinned;
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
+use quorate_testkit::image::{WEB_IMAGE_2, build_web_image};
 use tokio::process::Command;
 
 /// The exit code of pytest when it has selected no test.
@@ -27,34 +26,33 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-async fn logs_and_terminal_work(cluster: Arc<TestCluster>) -> Result<()> {
-    pytest(&cluster, &["test_console.py"]).await
+async fn logs_and_terminal_work(cluster: &TestCluster) -> Result<()> {
+    pytest(cluster, &["test_console.py"]).await
 }
 
-async fn faults_are_explained(cluster: Arc<TestCluster>) -> Result<()> {
-    pytest(&cluster, &["test_faults.py"]).await
+async fn faults_are_explained(cluster: &TestCluster) -> Result<()> {
+    pytest(cluster, &["test_faults.py"]).await
 }
 
-async fn projects_are_shown(cluster: Arc<TestCluster>) -> Result<()> {
-    pytest(&cluster, &["test_projects.py"]).await
+async fn projects_are_shown(cluster: &TestCluster) -> Result<()> {
+    pytest(cluster, &["test_projects.py"]).await
 }
 
-async fn the_same_codes_are_shown_everywhere(cluster: Arc<TestCluster>) -> Result<()> {
-    pytest(&cluster, &["test_health.py"]).await
+async fn the_same_codes_are_shown_everywhere(cluster: &TestCluster) -> Result<()> {
+    pytest(cluster, &["test_health.py"]).await
 }
 
-async fn the_other_pages_work(cluster: Arc<TestCluster>) -> Result<()> {
+async fn the_other_pages_work(cluster: &TestCluster) -> Result<()> {
     let others = [
         "--ignore=test_console.py",
         "--ignore=test_faults.py",
         "--ignore=test_health.py",
         "--ignore=test_projects.py",
     ];
-    pytest(&cluster, &others).await
+    pytest(cluster, &others).await
 }
 
 async fn pytest(cluster: &TestCluster, selection: &[&str]) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
     build_web_image(WEB_IMAGE_2).await?;
     let status = Command::new(pinned::program("python-browser")?)
         .args(["-B", "-m", "pytest"])

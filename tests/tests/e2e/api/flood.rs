@@ -15,6 +15,8 @@ use quorate_testkit::{Options, TestCluster};
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use crate::support::ClusterExt as _;
+
 const CONNECTIONS: usize = 2_000;
 /// ConfigMaps in each user's namespace.
 const OBJECTS: usize = 100;
@@ -85,7 +87,7 @@ async fn add_user(cluster: &TestCluster, master: &str, name: &str) -> Result<Con
     let masters = cluster.file()?.masters;
     let url = &masters.iter().find(|one| one.name == master).context("no such master")?.url;
     let add = ["user", "add", name, "--role", "edit", "-n", name, "--server", url];
-    let kubeconfig = Kubeconfig::from_yaml(&cluster.quorate(&add).await?.ok()?)?;
+    let kubeconfig = Kubeconfig::from_yaml(&cluster.ok(&add).await?)?;
     let mut config =
         Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     config.default_retry = false;

@@ -5,11 +5,11 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, forwards_the_page};
 use anyhow::{Context, Result, ensure};
 use quorate_test_programs::Kubectl;
 use quorate_test_programs::pinned;
@@ -77,8 +77,8 @@ spec:
     )
 }
 
-async fn objects_are_created_shown_changed_and_deleted(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn objects_are_created_shown_changed_and_deleted(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let created = k.ok(&["create", "configmap", "one", "--from-literal=key=1"]).await?;
     has(&created, &["configmap/one created"])?;
     k.run(&["create", "configmap", "one"]).await?.fails_with(&["already exists"])?;
@@ -141,8 +141,8 @@ async fn edit(k: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-async fn mistakes_are_refused_in_kubernetes_words(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn mistakes_are_refused_in_kubernetes_words(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let create = async |manifest: &str| k.run_with(&["create", "-f", "-"], Some(manifest)).await;
     let unknown = web("wrong", 1).replace("replicas:", "replicsa:");
     create(&unknown)
@@ -172,10 +172,9 @@ async fn mistakes_are_refused_in_kubernetes_words(cluster: Arc<TestCluster>) -> 
     k.ok(&["delete", "cm", "stale"]).await.map(drop)
 }
 
-async fn an_application_is_rolled_out_scaled_and_exposed(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn an_application_is_rolled_out_scaled_and_exposed(cluster: &TestCluster) -> Result<()> {
     build_web_image(WEB_IMAGE_2).await?;
-    let k = Kubectl::newest(&cluster).await?;
+    let k = Kubectl::newest(cluster).await?;
     has(&k.apply(&web("web", 2)).await?, &["deployment.apps/web created"])?;
     let done = k.ok(&["rollout", "status", "deployment/web", "--timeout=60s"]).await?;
     has(&done, &["successfully rolled out"])?;
@@ -210,8 +209,8 @@ async fn an_application_is_rolled_out_scaled_and_exposed(cluster: Arc<TestCluste
     k.ok(&["wait", "--for=delete", "pod", "-l", "app=web", "--timeout=60s"]).await.map(drop)
 }
 
-async fn watches_and_waits_end_when_they_should(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn watches_and_waits_end_when_they_should(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let mut watch = k.spawn(&["get", "cm", "-w", "-l", "seen=yes"])?;
     let mut lines = BufReader::new(watch.stdout.take().context("no output")?).lines();
     let manifest =
@@ -233,8 +232,8 @@ async fn watches_and_waits_end_when_they_should(cluster: Arc<TestCluster>) -> Re
     has(&k.ok(&["wait", "node/n1", "--for=condition=Ready"]).await?, &["condition met"])
 }
 
-async fn what_is_served_can_be_asked_for(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn what_is_served_can_be_asked_for(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let resources = k.ok(&["api-resources"]).await?;
     has(&resources, &["deployments", "deploy", "apps/v1", "pods", "po", "Node"])?;
     has(&k.ok(&["api-resources", "--api-group=apps", "-o", "name"]).await?, &["deployments.apps"])?;
@@ -257,13 +256,12 @@ async fn what_is_served_can_be_asked_for(cluster: Arc<TestCluster>) -> Result<()
 }
 
 async fn start_talker(k: &Kubectl, name: &str) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
     k.apply(&talker(name)).await?;
     k.ok(&["wait", "pod", name, "--for=condition=Ready", "--timeout=60s"]).await.map(drop)
 }
 
-async fn pods_are_entered_read_and_forwarded(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn pods_are_entered_read_and_forwarded(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     start_talker(&k, "talker").await?;
     has(&k.ok(&["get", "pod", "talker"]).await?, &["1/1", "Running"])?;
     has(
@@ -299,30 +297,11 @@ async fn streams(k: &Kubectl, pod: &str) -> Result<()> {
     has(&ran.stderr, &["err", "exit code 3"])?;
     let cat = k.run_with(&["exec", "-i", pod, "--", "cat"], Some("to and fro")).await?;
     ensure!(cat.code == Some(0) && cat.stdout == "to and fro", "{cat}");
-    forwarded(k, pod).await
+    forwards_the_page(k.spawn(&["port-forward", pod, ":8080"])?).await
 }
 
-async fn forwarded(k: &Kubectl, pod: &str) -> Result<()> {
-    let mut forward = k.spawn(&["port-forward", pod, ":8080"])?;
-    let mut lines = BufReader::new(forward.stdout.take().context("no output")?).lines();
-    let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no port")??;
-    let line = line.context("port-forward has ended")?;
-    let port = line.split_whitespace().find_map(|word| word.strip_prefix("127.0.0.1:"));
-    let address = format!("127.0.0.1:{}", port.with_context(|| line.clone())?);
-    let (page, _) = wait_for("the page", WAIT_TIMEOUT, async || {
-        let body =
-            quorate_testkit::http::get(address.parse()?, "/", Duration::from_secs(5)).await?;
-        Ok(body)
-    })
-    .await?;
-    has(&format!("{page:?}"), &["it works"])?;
-    forward.kill().await?;
-    Ok(())
-}
-
-async fn nodes_are_cordoned_tainted_and_drained(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let k = Kubectl::newest(&cluster).await?;
+async fn nodes_are_cordoned_tainted_and_drained(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     k.apply(&web("moved", 2)).await?;
     k.ok(&["rollout", "status", "deploy/moved", "--timeout=60s"]).await?;
     has(&k.ok(&["cordon", "n1"]).await?, &["node/n1 cordoned"])?;
@@ -338,15 +317,14 @@ async fn nodes_are_cordoned_tainted_and_drained(cluster: Arc<TestCluster>) -> Re
     let taints = ["taint", "node", "n1", "a=b:NoSchedule", "c=d:NoSchedule"];
     has(&k.ok(&taints).await?, &["tainted"])?;
     has(&k.ok(&["taint", "node", "n1", "a-"]).await?, &["untainted"])?;
-    let left = k.ok(&["get", "node", "n1", "-o", "jsonpath={.spec.taints[*].key}"]).await?;
-    ensure!(left == "c", "{left}");
+    // A controller removes the taint of the cordon.
+    cluster.wait_field("node/n1", ".spec.taints[*].key", "c").await?;
     has(&k.ok(&["taint", "node", "n1", "c-"]).await?, &["untainted"])?;
     k.ok(&["delete", "deploy", "moved"]).await.map(drop)
 }
 
-async fn drains_wait_for_budgets(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let k = Kubectl::newest(&cluster).await?;
+async fn drains_wait_for_budgets(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     k.apply(&web("guarded", 2)).await?;
     k.ok(&["rollout", "status", "deploy/guarded", "--timeout=60s"]).await?;
     let budget = ["create", "pdb", "guarded", "--selector=app=guarded", "--max-unavailable=0"];
@@ -367,9 +345,8 @@ async fn drains_wait_for_budgets(cluster: Arc<TestCluster>) -> Result<()> {
     k.ok(&["delete", "deploy/guarded", "pdb/guarded"]).await.map(drop)
 }
 
-async fn containers_are_attached_debugged_and_measured(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let k = Kubectl::newest(&cluster).await?;
+async fn containers_are_attached_debugged_and_measured(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let pod = talker("heard").replace("    command:", "    stdin: true\n    command:");
     let pod = pod.replace("exec httpd -f -p 8080 -h /www", "exec cat");
     k.apply(&pod).await?;
@@ -396,8 +373,8 @@ async fn containers_are_attached_debugged_and_measured(cluster: Arc<TestCluster>
     k.ok(&["delete", "pod", "heard", "--now"]).await.map(drop)
 }
 
-async fn versions_are_asked_for_by_name(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn versions_are_asked_for_by_name(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     k.ok(&["create", "deploy", "scaled", "--image", WEB_IMAGE, "--replicas=0"]).await?;
     k.ok(&["autoscale", "deploy", "scaled", "--max=3", "--cpu=50%"]).await?;
     for (name, version) in [
@@ -414,8 +391,8 @@ async fn versions_are_asked_for_by_name(cluster: Arc<TestCluster>) -> Result<()>
     k.ok(&["delete", "hpa/scaled", "deploy/scaled"]).await.map(drop)
 }
 
-async fn namespaces_are_finalized(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn namespaces_are_finalized(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let namespace = |finalizers: &str| {
         format!(
             "{{\"apiVersion\":\"v1\",\"kind\":\"Namespace\",\"metadata\":{{\"name\":\"stuck\"}},\
@@ -438,14 +415,10 @@ async fn namespaces_are_finalized(cluster: Arc<TestCluster>) -> Result<()> {
     k.run(&["get", "ns", "stuck"]).await?.fails_with(&["not found"]).map(drop)
 }
 
-async fn every_version_works(cluster: Arc<TestCluster>) -> Result<()> {
-    let mut pod = None;
-    for k in Kubectl::all(&cluster).await? {
+async fn every_version_works(cluster: &TestCluster) -> Result<()> {
+    start_talker(&Kubectl::newest(cluster).await?, "versions").await?;
+    for k in Kubectl::all(cluster).await? {
         let at = || format!("kubectl {}", k.version);
-        if pod.is_none() {
-            start_talker(&k, "versions").await.with_context(at)?;
-            pod = Some(());
-        }
         k.ok(&["create", "deploy", "v", "--image", WEB_IMAGE]).await.with_context(at)?;
         has(&k.apply(&web("v2", 0)).await.with_context(at)?, &["created"])?;
         has(&k.apply(&web("v2", 1)).await.with_context(at)?, &["configured"])?;
@@ -455,11 +428,10 @@ async fn every_version_works(cluster: Arc<TestCluster>) -> Result<()> {
         streams(&k, "versions").await.with_context(at)?;
         k.ok(&["delete", "deploy", "v", "v2"]).await.with_context(at)?;
     }
-    Kubectl::newest(&cluster).await?.ok(&["delete", "pod", "versions", "--now"]).await.map(drop)
+    Kubectl::newest(cluster).await?.ok(&["delete", "pod", "versions", "--now"]).await.map(drop)
 }
 
-async fn the_python_client_works(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn the_python_client_works(cluster: &TestCluster) -> Result<()> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/python/client.py");
     let python = pinned::program("python-client")?;
     let mut command = tokio::process::Command::new(python);
@@ -475,8 +447,8 @@ async fn the_python_client_works(cluster: Arc<TestCluster>) -> Result<()> {
     has(&out, &["execs", "forwards", "dynamic_client", "clean"])
 }
 
-async fn a_dead_master_is_not_noticed_at_the_endpoint(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn a_dead_master_is_not_noticed_at_the_endpoint(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let k = k.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     let leader = cluster.leader().await?;
     cluster.kill(&leader).await?;
@@ -489,8 +461,8 @@ async fn a_dead_master_is_not_noticed_at_the_endpoint(cluster: Arc<TestCluster>)
     k.ok(&["delete", "cm", "while-dead"]).await.map(drop)
 }
 
-async fn strangers_are_turned_away(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Kubectl::newest(&cluster).await?;
+async fn strangers_are_turned_away(cluster: &TestCluster) -> Result<()> {
+    let k = Kubectl::newest(cluster).await?;
     let k = k.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     let ca = cluster.dir().join("pki/ca.crt");
     let server = k.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"]).await?;

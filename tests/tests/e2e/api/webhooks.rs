@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use crate::support::ClusterExt as _;
+use crate::support::manifests::{self, shell};
+use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::ByteString;
-use nix::sched::{CloneFlags, setns};
 use quorate_client::WriteOptions;
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::net::in_namespace;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -29,31 +30,26 @@ pub(super) fn cases() -> Vec<Case> {
     cases![webhooks_inject_and_refuse_across_a_failover]
 }
 
-async fn webhooks_inject_and_refuse_across_a_failover(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn webhooks_inject_and_refuse_across_a_failover(cluster: &TestCluster) -> Result<()> {
     let (tls, ca_bundle) = certificate()?;
-    cluster.apply(&deployment("hook").to_string()).await?;
-    let service = json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": {"name": "hook"},
-        "spec": {"selector": {"app": "hook"}, "ports": [{"port": 443, "targetPort": POD_PORT}]},
-    });
-    cluster.apply(&service.to_string()).await?;
+    cluster.apply(&manifests::deployment("hook", 1, json!({}))).await?;
+    let spec =
+        json!({"selector": {"app": "hook"}, "ports": [{"port": 443, "targetPort": POD_PORT}]});
+    cluster.apply(&manifests::service("hook", spec)).await?;
     let local = TcpListener::bind("127.0.0.1:0").await?;
     let by_url = json!({"url": format!("https://{}/", local.local_addr()?), "caBundle": ca_bundle});
     let by_service =
         json!({"service": {"namespace": "default", "name": "hook"}, "caBundle": ca_bundle});
     let mut servers = JoinSet::new();
     servers.spawn(serve(local, tls.clone()));
-    servers.spawn(serve(listen_in_pod(&cluster).await?, tls));
+    servers.spawn(serve(listen_in_pod(cluster).await?, tls));
     cluster.apply(&configuration("Mutating", "pods", by_service).to_string()).await?;
     // Last: a master that refuses the ConfigMap has both configurations.
     cluster.apply(&configuration("Validating", "configmaps", by_url).to_string()).await?;
 
-    check(&cluster, "before").await?;
-    let leader = cluster.leader().await?;
-    cluster.kill(&leader).await?;
-    cluster.wait_leader(&leader).await?;
-    check(&cluster, "after").await?;
+    check(cluster, "before").await?;
+    cluster.fail_over().await?;
+    check(cluster, "after").await?;
     cluster.heal().await
 }
 
@@ -68,27 +64,12 @@ async fn check(cluster: &TestCluster, app: &str) -> Result<()> {
         Ok(())
     };
     cluster.wait("the webhook's refusal", refused).await?;
-    cluster.apply(&deployment(app).to_string()).await?;
+    cluster.apply(&manifests::deployment(app, 1, json!({}))).await?;
     for pod in cluster.wait_pods_ready(&format!("app={app}"), 1).await? {
         let containers = pod.spec.context("no spec")?.containers;
         ensure!(containers.iter().any(|one| one.name == "sidecar"), "{containers:?}");
     }
     Ok(())
-}
-
-fn container(name: &str) -> Value {
-    json!({"name": name, "image": WEB_IMAGE, "command": ["sleep", "3600"]})
-}
-
-fn deployment(app: &str) -> Value {
-    let pod = json!({"terminationGracePeriodSeconds": 1, "containers": [container("main")]});
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": app},
-        "spec": {
-            "selector": {"matchLabels": {"app": app}},
-            "template": {"metadata": {"labels": {"app": app}}, "spec": pod},
-        },
-    })
 }
 
 fn configuration(kind: &str, resource: &str, client: Value) -> Value {
@@ -123,14 +104,8 @@ async fn listen_in_pod(cluster: &TestCluster) -> Result<TcpListener> {
     let status = pod.status.and_then(|status| status.container_statuses?.pop());
     let id = status.and_then(|status| status.container_id).context("no container ID")?;
     let args = ["inspect", "--format={{.State.Pid}}", id.trim_start_matches("docker://")];
-    let pid = docker(&args.map(str::to_owned)).await?;
-    let namespace = std::fs::File::open(format!("/proc/{}/ns/net", pid.trim()))?;
-    // On a thread of its own, which stays in that namespace.
-    let bind = std::thread::spawn(move || -> Result<std::net::TcpListener> {
-        setns(namespace, CloneFlags::CLONE_NEWNET)?;
-        Ok(std::net::TcpListener::bind(("0.0.0.0", POD_PORT))?)
-    });
-    let listener = bind.join().map_err(|_| anyhow!("the binding thread panicked"))??;
+    let pid = docker(&args).await?.trim().parse()?;
+    let listener = in_namespace(pid, || std::net::TcpListener::bind(("0.0.0.0", POD_PORT)))?;
     listener.set_nonblocking(true)?;
     Ok(TcpListener::from_std(listener)?)
 }
@@ -172,7 +147,8 @@ fn answer(review: &Value) -> Value {
         response["allowed"] = false.into();
         response["status"] = json!({"message": "the hook says no"});
     } else if request["kind"]["kind"] == "Pod" {
-        let add = json!({"op": "add", "path": "/spec/containers/-", "value": container("sidecar")});
+        let sidecar = shell("sidecar", "exec sleep 3600");
+        let add = json!({"op": "add", "path": "/spec/containers/-", "value": sidecar});
         response["patch"] = json!(ByteString(json!([add]).to_string().into_bytes()));
         response["patchType"] = "JSONPatch".into();
     }

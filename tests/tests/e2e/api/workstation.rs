@@ -14,6 +14,8 @@ use quorate_testkit::process::has;
 use quorate_testkit::{Options, TestCluster};
 use serde_json::Value;
 
+use crate::support::ClusterExt as _;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn kubectl_starts_its_failover_proxy() -> Result<()> {
     let cluster = TestCluster::start(Options { nodes: 0, ..Options::default() }).await?;
@@ -21,8 +23,8 @@ async fn kubectl_starts_its_failover_proxy() -> Result<()> {
     let dir = home.path().join("my cluster");
     let name = dir.to_str().context("not UTF-8")?;
     let add = ["user", "add", "ann", "--role", "edit", "-n", "kube-public", "--output-dir", name];
-    cluster.quorate(&add).await?.ok()?;
-    let text = cluster.quorate(&["--cluster", name, "kubeconfig", "--failover"]).await?.ok()?;
+    cluster.ok(&add).await?;
+    let text = cluster.ok(&["--cluster", name, "kubeconfig", "--failover"]).await?;
     let kubectl = Kubectl::newest(&cluster).await?.with_kubeconfig(&text)?;
     let server = ["config", "view", "--minify", "-o", "jsonpath={.clusters[0].cluster.server}"];
     let port: u16 = kubectl.ok(&server).await?.rsplit(':').next().context("no port")?.parse()?;
@@ -43,8 +45,8 @@ async fn kubectl_starts_its_failover_proxy() -> Result<()> {
     };
     cluster.wait("the proxy stores the new masters", has_all).await?;
 
-    cluster.quorate(&["user", "revoke", "ann"]).await?.ok()?;
-    cluster.quorate(&add).await?.ok()?;
+    cluster.ok(&["user", "revoke", "ann"]).await?;
+    cluster.ok(&add).await?;
     cluster.wait("the new credential works", async || kubectl.ok(&["get", "cm"]).await).await?;
     ensure!(pid()? == first, "the proxy has restarted");
 

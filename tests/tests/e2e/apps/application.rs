@@ -1,16 +1,14 @@
 //! End-to-end test of a multi-resource application, applied unmodified and managed with every kubectl verb
 //! that its lifecycle needs.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::forwards_the_page;
 use anyhow::{Context, Result, ensure};
 use quorate_test_programs::Kubectl;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_testkit::{TestCluster, wait_for};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use quorate_testkit::process::has;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -23,8 +21,6 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 const MANIFEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/application.yaml");
-/// For what takes a moment.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// What the application is labelled with.
 const PART: &str = "app.kubernetes.io/part-of=blog";
 
@@ -39,9 +35,7 @@ impl Verbs {
     /// Runs a command that must succeed and print all of `parts`.
     async fn ok(&self, args: &[&str], parts: &[&str]) -> Result<String> {
         let text = self.0.ok(args).await?;
-        for part in parts {
-            ensure!(text.contains(part), "kubectl {}: no “{part}” in:\n{text}", args.join(" "));
-        }
+        has(&text, parts).with_context(|| format!("kubectl {}", args.join(" ")))?;
         println!(
             "  pass  kubectl {} {}",
             self.0.version,
@@ -51,10 +45,9 @@ impl Verbs {
     }
 }
 
-async fn it_is_applied_and_comes_up(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn it_is_applied_and_comes_up(cluster: &TestCluster) -> Result<()> {
     build_web_image(WEB_IMAGE_2).await?;
-    let k = Verbs::new(&cluster).await?;
+    let k = Verbs::new(cluster).await?;
     let apply = ["apply", "-f", MANIFEST];
     k.ok(&["apply", "-f", MANIFEST, "--dry-run=server"], &["created (server dry run)"]).await?;
     let created = k.ok(&apply, &[]).await?;
@@ -110,8 +103,8 @@ async fn versions(k: &Verbs) -> Result<String> {
         + &k.0.ok(&budget).await?)
 }
 
-async fn it_is_rolled_out_undone_and_scaled(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Verbs::new(&cluster).await?;
+async fn it_is_rolled_out_undone_and_scaled(cluster: &TestCluster) -> Result<()> {
+    let k = Verbs::new(cluster).await?;
     let image = format!("web={WEB_IMAGE_2}");
     k.ok(&["set", "image", "deploy/blog", &image], &["image updated"]).await?;
     k.ok(&["rollout", "status", "deploy/blog", "--timeout=60s"], &["successfully rolled out"])
@@ -138,8 +131,8 @@ async fn it_is_rolled_out_undone_and_scaled(cluster: Arc<TestCluster>) -> Result
     k.ok(&["delete", "job", "by-hand"], &["deleted"]).await.map(drop)
 }
 
-async fn it_is_looked_into(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Verbs::new(&cluster).await?;
+async fn it_is_looked_into(cluster: &TestCluster) -> Result<()> {
+    let k = Verbs::new(cluster).await?;
     k.ok(&["logs", "deploy/blog"], &["hello from the blog"]).await?;
     k.ok(&["logs", "-l", "app=blog-db", "--prefix", "--tail=1"], &["blog-db-0", "blog-db-1"])
         .await?;
@@ -156,26 +149,13 @@ async fn it_is_looked_into(cluster: Arc<TestCluster>) -> Result<()> {
 }
 
 async fn forwarded(k: &Verbs, what: &str, port: &str) -> Result<()> {
-    let mut forward = k.0.spawn(&["port-forward", what, port])?;
-    let mut lines = BufReader::new(forward.stdout.take().context("no output")?).lines();
-    let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no port")??;
-    let line = line.context("port-forward has ended")?;
-    let port = line.split_whitespace().find_map(|word| word.strip_prefix("127.0.0.1:"));
-    let address = format!("127.0.0.1:{}", port.with_context(|| line.clone())?);
-    wait_for("the page", WAIT_TIMEOUT, async || {
-        let limit = Duration::from_secs(5);
-        let page = quorate_testkit::http::get(address.parse()?, "/", limit).await?;
-        ensure!(format!("{page:?}").contains("it works"), "{page:?}");
-        Ok(())
-    })
-    .await?;
+    forwards_the_page(k.0.spawn(&["port-forward", what, port])?).await?;
     println!("  pass  kubectl {} port-forward {what}", k.0.version);
-    forward.kill().await?;
     Ok(())
 }
 
-async fn a_node_is_drained_under_it(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Verbs::new(&cluster).await?;
+async fn a_node_is_drained_under_it(cluster: &TestCluster) -> Result<()> {
+    let k = Verbs::new(cluster).await?;
     let node = k.0.ok(&["get", "pod", "blog-db-0", "-o", "jsonpath={.spec.nodeName}"]).await?;
     let drain = [
         "drain",
@@ -197,8 +177,8 @@ async fn a_node_is_drained_under_it(cluster: Arc<TestCluster>) -> Result<()> {
     k.ok(&["uncordon", &node], &["uncordoned"]).await.map(drop)
 }
 
-async fn it_is_changed_and_deleted(cluster: Arc<TestCluster>) -> Result<()> {
-    let k = Verbs::new(&cluster).await?;
+async fn it_is_changed_and_deleted(cluster: &TestCluster) -> Result<()> {
+    let k = Verbs::new(cluster).await?;
     let changed = std::fs::read_to_string(MANIFEST)?.replace("greeting: hello", "greeting: bye");
     let applied = k.0.apply(&changed).await?;
     let configured: Vec<&str> =

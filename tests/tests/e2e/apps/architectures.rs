@@ -1,19 +1,17 @@
 //! End-to-end test of images in a cluster of two architectures.
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_testkit::process::{has, run};
+use quorate_testkit::process::has;
 use quorate_testkit::{Options, TestCluster};
 use serde_json::json;
 
 use super::compose::Project;
+use super::compose_images::docker;
+use crate::support::ClusterExt as _;
 
 /// It sorts first and so gets the tag, which leaves the variant to the real node.
 const OTHER: &str = "386";
 const DOCKERFILE: &str = "FROM scratch\nCOPY busybox /\nCMD [\"/busybox\", \"sleep\", \"600\"]";
-
-async fn docker(args: &[&str]) -> Result<String> {
-    Ok(run("docker", args, &[], None).await?.ok()?.trim().to_owned())
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_runs_only_its_architecture() -> Result<()> {
@@ -29,13 +27,8 @@ async fn node_runs_only_its_architecture() -> Result<()> {
     });
     cluster.apply(&node.to_string()).await?;
     cluster.client()?.update_status(&node, &Default::default()).await?;
-    let is_down = async || {
-        has(
-            &cluster.quorate(&["get", "node", "other", "-o", "json"]).await?.ok()?,
-            &["NodeStatusUnknown"],
-        )
-    };
-    cluster.wait("the node without an agent is not Ready", is_down).await?;
+    // It has no agent.
+    cluster.wait_prints(&["get", "node", "other", "-o", "json"], &["NodeStatusUnknown"]).await?;
     let (app, name) = (Project::new(&cluster, "mixed")?, format!("mixed-{}", std::process::id()));
     let service = json!({"image": name, "build": ".", "init": true, "stop_grace_period": "1s"});
     app.write("compose.yaml", &json!({"services": {"web": service}}).to_string())?;
@@ -63,12 +56,9 @@ async fn node_runs_only_its_architecture() -> Result<()> {
     let tags = docker(&list).await?;
     let foreign = tags.lines().find(|tag| tag.ends_with(OTHER)).context("no foreign image")?;
     has(&cluster.quorate(&["image", "push", foreign]).await?.stderr, &["cannot run on node"])?;
-    cluster.quorate(&["run", "foreign", "--image", foreign]).await?.ok()?;
-    let is_refused = async || {
-        let described = cluster.quorate(&["describe", "pod", "foreign"]).await?.ok()?;
-        has(&described, &["was not pushed for this node's architecture"])
-    };
-    cluster.wait("the node refuses the image", is_refused).await?;
+    cluster.ok(&["run", "foreign", "--image", foreign]).await?;
+    let refusal = "was not pushed for this node's architecture";
+    cluster.wait_prints(&["describe", "pod", "foreign"], &[refusal]).await?;
     app.compose(&["down"]).await?.ok()?;
     docker(&Vec::from_iter(["rmi", "--force"].into_iter().chain(tags.lines()))).await.map(drop)
 }

@@ -2,18 +2,17 @@
 //! Python, and small projects for updates and failures.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, free_port};
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::{Output, has, run, run_within};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -103,26 +102,22 @@ impl<'a> Project<'a> {
     }
 }
 
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
-}
-
 async fn curl(args: &[&str]) -> Result<String> {
     let args = [&["-fsS", "--noproxy", "*", "--max-time", "10"][..], args].concat();
     run("curl", &args, &[], None).await?.ok()
 }
 
 async fn remove_image(name: &str) -> Result<()> {
-    docker(&["rmi", "--force", name].map(str::to_owned)).await.map(drop)
+    docker(&["rmi", "--force", name]).await.map(drop)
 }
 
 async fn the_guestbook_keeps_its_data_through_a_leader_kill_and_down(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
     let script = format!("{DEPLOY}/../tools/install/compose-images.sh");
     let images = run_within::<&str>(IMAGES_TIMEOUT, script, &[], &[], None).await?.ok()?;
     let file = format!("{DEPLOY}/examples/guestbook/compose.yaml");
-    let book = Project { file, ..Project::new(&cluster, "guestbook")? };
+    let book = Project { file, ..Project::new(cluster, "guestbook")? };
     let image = "quorate-test-guestbook:1";
     book.write(".env", &format!("{images}WEB_IMAGE={image}\nWEB_PORT={}\n", free_port()?))?;
 
@@ -202,9 +197,8 @@ configs:
   banner: {file: banner.txt}
 ";
 
-async fn a_project_follows_its_file(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let shop = Project::new(&cluster, "shop")?;
+async fn a_project_follows_its_file(cluster: &TestCluster) -> Result<()> {
+    let shop = Project::new(cluster, "shop")?;
     shop.write("Dockerfile", "ARG IMAGE\nFROM $IMAGE\nCOPY index.html /www/\n")?;
     shop.write("index.html", "first build")?;
     // More than an annotation may hold.
@@ -219,7 +213,7 @@ async fn a_project_follows_its_file(cluster: Arc<TestCluster>) -> Result<()> {
     let banner = shop.objects("configmaps").await?;
 
     let log = shop.dir.path().join("followed.log");
-    let mut follower = follow(&cluster, &log)?;
+    let mut follower = follow(cluster, &log)?;
     let logged = async |part: &str| {
         cluster.wait(part, async || has(&fs::read_to_string(&log)?, &[part])).await
     };
@@ -283,11 +277,10 @@ services:
   huge: {<<: *quick, deploy: {resources: {reservations: {memory: 9000G}}}}
 ";
 
-async fn failures_are_explained(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let broken = Project::new(&cluster, "broken")?;
+async fn failures_are_explained(cluster: &TestCluster) -> Result<()> {
+    let broken = Project::new(cluster, "broken")?;
     broken.write("compose.yaml", BROKEN)?;
-    cluster.quorate(&["create", "namespace", "broken"]).await?.ok()?;
+    cluster.ok(&["create", "namespace", "broken"]).await?;
     let service = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: broken}, \
                    spec: {ports: [{port: 80}]}}";
     cluster.apply(service).await?;
@@ -319,9 +312,8 @@ services:
   web: {image: '${IMAGE}', stop_grace_period: 1s, command: [sh, -c, 'echo WORD; sleep 600']}
 ";
 
-async fn logs_outlive_their_pods(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let talker = Project::new(&cluster, "talker")?;
+async fn logs_outlive_their_pods(cluster: &TestCluster) -> Result<()> {
+    let talker = Project::new(cluster, "talker")?;
     for word in ["first", "second"] {
         talker.write("compose.yaml", &TALKER.replace("WORD", word))?;
         talker.compose(&["up"]).await?.ok()?;
@@ -337,7 +329,7 @@ async fn logs_outlive_their_pods(cluster: Arc<TestCluster>) -> Result<()> {
     let pod = listed.split_whitespace().find(|word| word.starts_with("web-"));
     let pod = pod.with_context(|| listed.clone())?;
     has(&talker.quorate(&["logs", "--archived", pod]).await?.ok()?, &["first"])?;
-    let elsewhere = cluster.quorate(&["logs", "--archived", pod]).await?.ok()?;
+    let elsewhere = cluster.ok(&["logs", "--archived", pod]).await?;
     ensure!(elsewhere.is_empty(), "{elsewhere}");
     talker.compose(&["down"]).await?.ok().map(drop)
 }
@@ -358,9 +350,8 @@ secrets:
   key: {file: key.txt}
 "#;
 
-async fn a_swarm_stack_runs_and_rolls_back(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let stack = Project::new(&cluster, "stack")?;
+async fn a_swarm_stack_runs_and_rolls_back(cluster: &TestCluster) -> Result<()> {
+    let stack = Project::new(cluster, "stack")?;
     stack.write("key.txt", "first key")?;
     stack.write("compose.yaml", &STACK.replace("COMMAND", "sleep 3600"))?;
     stack.compose(&["up"]).await?.ok()?;
@@ -395,8 +386,8 @@ async fn a_swarm_stack_runs_and_rolls_back(cluster: Arc<TestCluster>) -> Result<
     stack.compose(&["down"]).await?.ok().map(drop)
 }
 
-async fn down_keeps_a_volume_that_another_pod_uses(cluster: Arc<TestCluster>) -> Result<()> {
-    let store = Project::new(&cluster, "store")?;
+async fn down_keeps_a_volume_that_another_pod_uses(cluster: &TestCluster) -> Result<()> {
+    let store = Project::new(cluster, "store")?;
     let file = "services: {app: {image: '${IMAGE}', volumes: ['a:/a', 'b:/b'], deploy: {replicas: 0}}}\n\
                 volumes: {a: {}, b: {}}";
     store.write("compose.yaml", file)?;
@@ -426,8 +417,8 @@ spec:
 {apiVersion: example.com/v1, kind: Widget, metadata: {name: one}}
 ";
 
-async fn mistakes_get_a_hint(cluster: Arc<TestCluster>) -> Result<()> {
-    let idle = Project::new(&cluster, "idle")?;
+async fn mistakes_get_a_hint(cluster: &TestCluster) -> Result<()> {
+    let idle = Project::new(cluster, "idle")?;
     idle.write("compose.yaml", "name: idle\nservices: {app: {image: a, deploy: {replicas: 0}}}")?;
     idle.write("compose.override.yaml", "services: {app: {image: b}}")?;
     let applied = cluster.quorate(&["apply", "-f", &idle.file]).await?;

@@ -1,7 +1,6 @@
 //! End-to-end tests of `compose run`, `exec`, `stop`, `start` and `restart`, and of a rollback.
 
 use std::process::Stdio;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
@@ -9,12 +8,11 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{self, has};
 use tokio::io::AsyncReadExt as _;
-use tokio::process::Command;
 
 use super::compose::Project;
+use crate::support::ClusterExt as _;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -38,9 +36,8 @@ services:
 volumes: {files: {}}
 ";
 
-async fn one_off_commands(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let app = Project::new(&cluster, "one-off")?;
+async fn one_off_commands(cluster: &TestCluster) -> Result<()> {
+    let app = Project::new(cluster, "one-off")?;
     app.write("compose.yaml", ONE_OFF)?;
     let script = "echo $DATABASE $STEP >/data/migrated; cat; echo done >&2; exit 3";
     let run = ["run", "--rm", "-T", "-e", "STEP=$(one)", "web", "sh", "-c", script];
@@ -69,7 +66,7 @@ async fn one_off_commands(cluster: Arc<TestCluster>) -> Result<()> {
     let selected = ["get", "pods", "-o", "name", "-l", "compose.quorate.dev/service=web"];
     let selected = app.quorate(&selected).await?.ok()?;
     ensure!(selected.lines().count() == 1 && !selected.contains(detached.trim()), "{selected}");
-    interrupt_a_run(&cluster, &app).await?;
+    interrupt_a_run(cluster, &app).await?;
     app.compose(&["down", "-v"]).await?.ok()?;
     let left = app.objects("all,pvc").await?;
     ensure!(left.is_empty(), "{left}");
@@ -80,10 +77,7 @@ async fn one_off_commands(cluster: Arc<TestCluster>) -> Result<()> {
 async fn interrupt_a_run(cluster: &TestCluster, app: &Project<'_>) -> Result<()> {
     let run =
         ["run", "--name", "slow", "--entrypoint", "sh -c", "web", r"printf '\377'; sleep 300"];
-    let mut command = Command::new(cluster.binary());
-    command.arg("--cluster").arg(cluster.dir()).args(app.arguments(&run));
-    let mut child =
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let mut child = cluster.spawn(&app.arguments(&run), Stdio::null())?;
     let byte = child.stdout.as_mut().context("no output")?.read_u8().await?;
     ensure!(byte == 0xff, "{byte}");
     kill(Pid::from_raw(child.id().context("it has exited")?.try_into()?), Signal::SIGINT)?;
@@ -99,9 +93,8 @@ services:
   web: {<<: *app, depends_on: [worker], x-quorate: {host: shop.example.com}}
 ";
 
-async fn stop_start_and_restart(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let app = Project::new(&cluster, "paused")?;
+async fn stop_start_and_restart(cluster: &TestCluster) -> Result<()> {
+    let app = Project::new(cluster, "paused")?;
     app.write("compose.yaml", KINDS)?;
     let first = app.compose(&["up", "-d"]).await?;
     has(&first.stderr, &["addon install traefik", "quorate acme"])?;
@@ -129,11 +122,10 @@ async fn stop_start_and_restart(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn hosts_and_passwords_stay_in_their_project(cluster: Arc<TestCluster>) -> Result<()> {
+async fn hosts_and_passwords_stay_in_their_project(cluster: &TestCluster) -> Result<()> {
     const FILE: &str = "services: {web: {image: '${IMAGE}', init: true, env_file: web.env, \
                         x-quorate: {host: owned.example.com}}}";
-    build_web_image(WEB_IMAGE).await?;
-    let (app, copy) = (Project::new(&cluster, "host-owner")?, Project::new(&cluster, "host-copy")?);
+    let (app, copy) = (Project::new(cluster, "host-owner")?, Project::new(cluster, "host-copy")?);
     for project in [&app, &copy] {
         project.write("compose.yaml", FILE)?;
         project.write("web.env", "PASSWORD=hunter2")?;
@@ -151,9 +143,8 @@ async fn hosts_and_passwords_stay_in_their_project(cluster: Arc<TestCluster>) ->
     app.compose(&["down"]).await?.ok().map(drop)
 }
 
-async fn a_rollback_fails_up(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let app = Project::new(&cluster, "undone")?;
+async fn a_rollback_fails_up(cluster: &TestCluster) -> Result<()> {
+    let app = Project::new(cluster, "undone")?;
     let file = |script: &str| {
         format!(
             "services:
@@ -180,7 +171,7 @@ configs: {{start: {{content: '{script}'}}}}"
     app.compose(&["down"]).await?.ok().map(drop)
 }
 
-/// Enough for release 0.3. It covers no releases, and cannot create Secrets.
+/// A role written for release 0.3: it covers no releases, and cannot create Secrets.
 const EARLIER_ROLE: &str = "
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -190,12 +181,11 @@ rules:
 - {apiGroups: ['', apps], resources: [services, deployments], verbs: [create, patch, delete]}
 ";
 
-async fn a_deploy_by_an_earlier_role_can_be_returned_to(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_deploy_by_an_earlier_role_can_be_returned_to(cluster: &TestCluster) -> Result<()> {
     const FILE: &str =
         "services: {web: {image: '${IMAGE}', init: true, environment: {DAY: monday}}}";
-    build_web_image(WEB_IMAGE).await?;
-    let app = Project::new(&cluster, "released")?;
-    cluster.quorate(&["create", "namespace", "released"]).await?.ok()?;
+    let app = Project::new(cluster, "released")?;
+    cluster.ok(&["create", "namespace", "released"]).await?;
     cluster.apply(EARLIER_ROLE).await?;
     let user = app.dir.path().join("ci").display().to_string();
     app.quorate(&["user", "add", "ci", "--role", "earlier-deployer", "--output-dir", &user])

@@ -1,13 +1,14 @@
 //! End-to-end tests of what outlives a Compose service's pods: its data and its address.
 
 use std::fs;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Result, ensure};
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::docker::docker;
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::{self, Output, has};
 use tempfile::TempDir;
 
@@ -33,8 +34,7 @@ struct Project<'a> {
 
 impl<'a> Project<'a> {
     /// In `services`, `*app` stands for the keys of a web server that stops at once.
-    async fn new(cluster: &'a TestCluster, name: &'static str, services: &str) -> Result<Self> {
-        build_web_image(WEB_IMAGE).await?;
+    fn new(cluster: &'a TestCluster, name: &'static str, services: &str) -> Result<Self> {
         let project = Self { cluster, name, dir: tempfile::tempdir()? };
         project.write(services).map(|()| project)
     }
@@ -58,7 +58,7 @@ impl<'a> Project<'a> {
     }
 
     async fn quorate(&self, args: &[&str]) -> Result<String> {
-        self.cluster.quorate(&[&["-n", self.name], args].concat()).await?.ok()
+        self.cluster.ok(&[&["-n", self.name], args].concat()).await
     }
 
     async fn shell(&self, service: &str, script: &str) -> Result<String> {
@@ -76,15 +76,11 @@ impl<'a> Project<'a> {
     }
 }
 
-async fn docker(args: &[&str]) -> Result<String> {
-    quorate_testkit::docker::docker(&Vec::from_iter(args.iter().map(|&a| a.to_owned()))).await
-}
-
-async fn a_directory_keeps_its_services_on_one_node(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_directory_keeps_its_services_on_one_node(cluster: &TestCluster) -> Result<()> {
     let services = "
   db: {<<: *app, volumes: ['./data:/data']}
   backup: {<<: *app, volumes: ['./data/dump:/dump:ro']}";
-    let project = Project::new(&cluster, "pinned", services).await?;
+    let project = Project::new(cluster, "pinned", services)?;
     let runs_on = async |node: &str, args: &[&str]| {
         has(&project.run(args).await?, &[&format!("Node {node} has the data of backup, db")])?;
         let nodes = project.pods("spec.nodeName").await?;
@@ -101,11 +97,11 @@ async fn a_directory_keeps_its_services_on_one_node(cluster: Arc<TestCluster>) -
     project.run(&["down"]).await.map(drop)
 }
 
-async fn two_projects_never_write_to_one_directory(cluster: Arc<TestCluster>) -> Result<()> {
+async fn two_projects_never_write_to_one_directory(cluster: &TestCluster) -> Result<()> {
     let data = tempfile::tempdir()?;
     let services = format!("\n  db: {{<<: *app, volumes: ['{}:/data']}}", data.path().display());
-    let left = Project::new(&cluster, "left", &services).await?;
-    let right = Project::new(&cluster, "right", &services).await?;
+    let left = Project::new(cluster, "left", &services)?;
+    let right = Project::new(cluster, "right", &services)?;
     let up = ["up", "-d"];
     let (winner, loser) = match tokio::join!(Box::pin(left.run(&up)), Box::pin(right.run(&up))) {
         (Ok(_), Err(_)) => (&left, &right),
@@ -121,9 +117,9 @@ async fn two_projects_never_write_to_one_directory(cluster: Arc<TestCluster>) ->
     loser.run(&["down"]).await.map(drop)
 }
 
-async fn a_missing_directory_is_not_recreated(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_missing_directory_is_not_recreated(cluster: &TestCluster) -> Result<()> {
     let services = "\n  db: {<<: *app, volumes: ['./data:/data']}";
-    let project = Project::new(&cluster, "missing", services).await?;
+    let project = Project::new(cluster, "missing", services)?;
     project.run(&["up", "-d"]).await?;
     let data = project.dir.path().join("data");
     fs::rename(&data, project.dir.path().join("away"))?;
@@ -141,7 +137,7 @@ async fn a_missing_directory_is_not_recreated(cluster: Arc<TestCluster>) -> Resu
     project.run(&["down"]).await.map(drop)
 }
 
-async fn anonymous_volumes_outlive_crashes_and_updates(cluster: Arc<TestCluster>) -> Result<()> {
+async fn anonymous_volumes_outlive_crashes_and_updates(cluster: &TestCluster) -> Result<()> {
     let image = "quorate-test-volume:1";
     let services = |replicas: u32, release: u32| {
         format!(
@@ -155,14 +151,14 @@ async fn anonymous_volumes_outlive_crashes_and_updates(cluster: Arc<TestCluster>
     deploy: {{replicas: {replicas}}}"
         )
     };
-    let project = Project::new(&cluster, "anonymous", &services(2, 1)).await?;
+    let project = Project::new(cluster, "anonymous", &services(2, 1))?;
     fs::write(
         project.dir.path().join("Dockerfile"),
         format!("FROM {WEB_IMAGE}\nVOLUME /declared"),
     )?;
     docker(&["build", "--quiet", "-t", image, &project.dir.path().display().to_string()]).await?;
 
-    // With two replicas the volumes belong to the pods, as in a project of release 0.2.
+    // With two replicas the volumes belong to the pods.
     has(&project.run(&["up", "-d"]).await?, &["[DATA]", "its own volume at /declared"])?;
     project.quorate(&["scale", "deploy/db", "--replicas", "1"]).await?;
     let one_pod = async || {
@@ -197,13 +193,13 @@ async fn anonymous_volumes_outlive_crashes_and_updates(cluster: Arc<TestCluster>
 }
 
 async fn a_volume_of_docker_compose_is_adopted_and_never_deleted(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
     let volume = format!("quorate-test-adopted-{}", std::process::id());
     let services = format!(
         "\n  db: {{<<: *app, volumes: ['data:/data']}}\nvolumes: {{data: {{name: {volume}}}}}"
     );
-    let project = Project::new(&cluster, "adopted", &services).await?;
+    let project = Project::new(cluster, "adopted", &services)?;
     let (mount, label) = (format!("{volume}:/data"), "com.docker.compose.project=adopted");
     let old = ["run", "-d", "--network=none", "--label", label, "-v", &mount, WEB_IMAGE];
     let old = docker(&old).await?;
@@ -219,7 +215,7 @@ async fn a_volume_of_docker_compose_is_adopted_and_never_deleted(
     docker(&["volume", "rm", &volume]).await.map(drop)
 }
 
-async fn a_database_never_runs_twice(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_database_never_runs_twice(cluster: &TestCluster) -> Result<()> {
     let services = r#"
   db:
     <<: *app
@@ -227,7 +223,7 @@ async fn a_database_never_runs_twice(cluster: Arc<TestCluster>) -> Result<()> {
     command: [sh, -c, 'trap "sleep 3; echo stop >>/d/log; exit" TERM; echo start >>/d/log; while sleep 0.2; do :; done']
     volumes: ['data:/d']
 volumes: {data: {}}"#;
-    let project = Project::new(&cluster, "once", services).await?;
+    let project = Project::new(cluster, "once", services)?;
     let replaced = async |service: &str, times: usize| {
         project.wait_for(service, "cat /d/log", &("start\nstop\n".repeat(times) + "start")).await
     };
@@ -244,12 +240,11 @@ volumes: {data: {}}"#;
     project.run(&["down", "-v", "-t", "1s"]).await.map(drop)
 }
 
-async fn an_address_outlives_the_pods(cluster: Arc<TestCluster>) -> Result<()> {
+async fn an_address_outlives_the_pods(cluster: &TestCluster) -> Result<()> {
     let services = |keys: &str| format!("\n  my_api: {{<<: *app, {keys}}}\n  proxy: *app");
-    let project =
-        Project::new(&cluster, "address", &services("deploy: {endpoint_mode: dnsrr}")).await?;
+    let project = Project::new(cluster, "address", &services("deploy: {endpoint_mode: dnsrr}"))?;
     project.run(&["up", "-d"]).await?;
-    // The Service is headless, as in release 0.2, and has to be replaced.
+    // The Service is headless, and has to be replaced.
     project.write(&services(""))?;
     project.run(&["up", "-d"]).await?;
     let address = ["get", "service", "my-api", "-o", "jsonpath={.spec.clusterIP}"];
@@ -269,9 +264,9 @@ async fn an_address_outlives_the_pods(cluster: Arc<TestCluster>) -> Result<()> {
     project.run(&["down"]).await.map(drop)
 }
 
-async fn a_workstations_files_arrive_once(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_workstations_files_arrive_once(cluster: &TestCluster) -> Result<()> {
     let services = "\n  db: {<<: *app, volumes: ['./own/data:/data', './own/conf:/conf']}";
-    let project = Project::new(&cluster, "seeded", services).await?;
+    let project = Project::new(cluster, "seeded", services)?;
     let own = project.dir.path().join("own");
     fs::create_dir(&own)?;
     // In a mount namespace, the command has files that the nodes lack.
@@ -296,14 +291,14 @@ async fn a_workstations_files_arrive_once(cluster: Arc<TestCluster>) -> Result<(
     project.quorate(&["delete", "pvc", "--all"]).await.map(drop)
 }
 
-async fn an_images_healthcheck_counts_and_a_one_off_ends(cluster: Arc<TestCluster>) -> Result<()> {
+async fn an_images_healthcheck_counts_and_a_one_off_ends(cluster: &TestCluster) -> Result<()> {
     let image = "quorate-test-unhealthy:1";
     let services = format!(
         "
   web: {{<<: *app, image: '{image}'}}
   task: {{<<: *app, image: '{image}', command: ['true'], restart: on-failure}}"
     );
-    let project = Project::new(&cluster, "inherited", &services).await?;
+    let project = Project::new(cluster, "inherited", &services)?;
     let check = "HEALTHCHECK --interval=1s --timeout=1s --retries=1 CMD false";
     fs::write(project.dir.path().join("Dockerfile"), format!("FROM {WEB_IMAGE}\n{check}"))?;
     docker(&["build", "--quiet", "-t", image, &project.dir.path().display().to_string()]).await?;

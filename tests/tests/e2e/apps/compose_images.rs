@@ -4,13 +4,12 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::{has, run};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -28,8 +27,8 @@ pub(super) fn cases() -> Vec<Case> {
 
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
-async fn docker(args: &[&str], input: Option<&str>) -> Result<String> {
-    Ok(run("docker", args, &[], input).await?.ok()?.trim().to_owned())
+pub(super) async fn docker(args: &[&str]) -> Result<String> {
+    Ok(run("docker", args, &[], None).await?.ok()?.trim().to_owned())
 }
 
 fn file(image: &str) -> String {
@@ -43,16 +42,16 @@ async fn runs(app: &Project<'_>, release: &str) -> Result<Value> {
     app.ps(&[]).await?.pop().context("no pod")
 }
 
-async fn up_follows_a_local_tag(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let (app, tag) = (Project::new(&cluster, "moving")?, "quorate-test-moving:1");
+async fn up_follows_a_local_tag(cluster: &TestCluster) -> Result<()> {
+    let (app, tag) = (Project::new(cluster, "moving")?, "quorate-test-moving:1");
     app.write("compose.yaml", &file(tag))?;
     let mut ids = Vec::new();
     for (release, up) in
         [("1", &["up", "-d"][..]), ("2", &["up", "-d"]), ("3", &["up", "-d", "--push"])]
     {
         let dockerfile = format!("FROM {WEB_IMAGE}\nENV RELEASE={release}");
-        ids.push(docker(&["build", "--quiet", "--tag", tag, "-"], Some(&dockerfile)).await?);
+        let built = run("docker", &["build", "--quiet", "--tag", tag, "-"], &[], Some(&dockerfile));
+        ids.push(built.await?.ok()?.trim().to_owned());
         let output = app.compose(up).await?;
         ensure!(output.stderr.contains("Pushed ") == up.contains(&"--push"), "{output}");
         output.ok()?;
@@ -64,25 +63,24 @@ async fn up_follows_a_local_tag(cluster: Arc<TestCluster>) -> Result<()> {
     ensure!(app.pod_names().await? == before, "an unchanged image replaced the pod");
     app.compose(&["down"]).await?.ok()?;
     for id in ids {
-        docker(&["rmi", "--force", &id], None).await?;
+        docker(&["rmi", "--force", &id]).await?;
     }
     Ok(())
 }
 
-async fn the_source_decides_what_runs(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let (app, tag) = (Project::new(&cluster, "sourced")?, "quorate-test-sourced:1");
+async fn the_source_decides_what_runs(cluster: &TestCluster) -> Result<()> {
+    let (app, tag) = (Project::new(cluster, "sourced")?, "quorate-test-sourced:1");
     app.write("compose.yaml", &file(tag).replace("init:", "build: ., init:"))?;
     let (up, mut ids) = (["up", "-d", "--push"], Vec::new());
     for day in ["monday", "tuesday"] {
         app.write("Dockerfile", &format!("FROM {WEB_IMAGE}\nENV RELEASE={day}"))?;
         app.compose(&up).await?.ok()?;
-        ids.push(docker(&["inspect", "--format", "{{.Id}}", tag], None).await?);
+        ids.push(docker(&["inspect", "--format", "{{.Id}}", tag]).await?);
     }
     let before = runs(&app, "tuesday").await?;
 
     // The Docker of somebody who last built on Monday.
-    docker(&["tag", &ids[0], tag], None).await?;
+    docker(&["tag", &ids[0], tag]).await?;
     let again = app.compose(&up).await?;
     has(&again.stderr, &["the source is unchanged"])?;
     again.ok()?;
@@ -93,11 +91,11 @@ async fn the_source_decides_what_runs(cluster: Arc<TestCluster>) -> Result<()> {
     has(&once.stderr, &["uses the deployed"])?;
     has(&once.ok()?, &["tuesday"])?;
     app.compose(&["down"]).await?.ok()?;
-    docker(&["rmi", "--force", &ids[0], &ids[1]], None).await.map(drop)
+    docker(&["rmi", "--force", &ids[0], &ids[1]]).await.map(drop)
 }
 
-async fn up_follows_a_registry_without_docker(cluster: Arc<TestCluster>) -> Result<()> {
-    let app = Project::new(&cluster, "pulled")?;
+async fn up_follows_a_registry_without_docker(cluster: &TestCluster) -> Result<()> {
+    let app = Project::new(cluster, "pulled")?;
     let registry = Registry::new(app.dir.path()).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let repository = format!("{}/app", listener.local_addr()?);
@@ -131,8 +129,8 @@ async fn up_follows_a_registry_without_docker(cluster: Arc<TestCluster>) -> Resu
     again.ok()?;
     ensure!(runs(&app, "3").await?["ID"] == before["ID"], "the pod was replaced");
     app.compose(&["down"]).await?.ok()?;
-    let ids = docker(&["images", "--quiet", &repository], None).await?;
-    docker(&Vec::from_iter(["rmi", "--force"].into_iter().chain(ids.lines())), None).await.map(drop)
+    let ids = docker(&["images", "--quiet", &repository]).await?;
+    docker(&Vec::from_iter(["rmi", "--force"].into_iter().chain(ids.lines()))).await.map(drop)
 }
 
 /// The files of a registry with one tag. Each is named as the last segment of its URL.
@@ -144,12 +142,11 @@ struct Registry {
 
 impl Registry {
     async fn new(dir: &Path) -> Result<Self> {
-        build_web_image(WEB_IMAGE).await?;
         let mut registry = Self { dir: dir.to_owned(), layer: Value::Null };
         let archive = dir.join("layer.tar").display().to_string();
-        let container = docker(&["create", "--network=none", WEB_IMAGE], None).await?;
-        docker(&["export", "--output", &archive, &container], None).await?;
-        docker(&["rm", &container], None).await?;
+        let container = docker(&["create", "--network=none", WEB_IMAGE]).await?;
+        docker(&["export", "--output", &archive, &container]).await?;
+        docker(&["rm", &container]).await?;
         let kind = "application/vnd.docker.image.rootfs.diff.tar";
         registry.layer = registry.store(kind, &fs::read(archive)?).await?;
         Ok(registry)
@@ -169,7 +166,7 @@ impl Registry {
     async fn publish(&self, release: &str) -> Result<String> {
         let config = json!({
             "os": "linux",
-            "architecture": docker(&["version", "--format", "{{.Server.Arch}}"], None).await?,
+            "architecture": docker(&["version", "--format", "{{.Server.Arch}}"]).await?,
             "config": {"Env": [format!("RELEASE={release}")], "Cmd": ["/bin/sleep", "300"]},
             "rootfs": {"type": "layers", "diff_ids": [self.layer["digest"]]},
         });

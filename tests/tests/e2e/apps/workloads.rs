@@ -1,10 +1,10 @@
 //! End-to-end tests of rollouts, Services, configuration and logs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Service;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
@@ -28,7 +28,6 @@ const PATH: &str = "/cgi-bin/hello";
 const NODE_PORT: u16 = 30080;
 
 async fn deploy(cluster: &TestCluster) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
     cluster.apply(DEMO).await?;
     cluster.wait_pods_ready("app=web", 3).await?;
     Ok(())
@@ -56,12 +55,12 @@ async fn run_pod(cluster: &TestCluster, name: &str, manifest: &str) -> Result<(S
             Ok(phase)
         })
         .await?;
-    let log = cluster.quorate(&["logs", name]).await?.ok()?;
+    let log = cluster.ok(&["logs", name]).await?;
     Ok((phase, log))
 }
 
-async fn a_service_balances_over_ready_pods(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster).await?;
+async fn a_service_balances_over_ready_pods(cluster: &TestCluster) -> Result<()> {
+    deploy(cluster).await?;
     for address in cluster.node_addresses(NODE_PORT)? {
         let mut seen = std::collections::BTreeSet::new();
         cluster
@@ -80,13 +79,13 @@ async fn a_service_balances_over_ready_pods(cluster: Arc<TestCluster>) -> Result
     // Not `wget -T`: with it, Debian's static busybox ends in a segmentation fault.
     let wget = format!("timeout 10 wget -q -O - http://{address}:80{PATH}");
     let script = format!("for i in 1 2 3 4 5; do {wget} && exit; sleep 0.5; done; exit 1");
-    let (phase, log) = run_pod(&cluster, "asker", &script_pod("asker", &script)).await?;
+    let (phase, log) = run_pod(cluster, "asker", &script_pod("asker", &script)).await?;
     ensure!(phase == "Succeeded" && log.contains("pod=web-"), "{phase}: {log}");
     Ok(())
 }
 
-async fn a_rollout_replaces_pods_without_failed_requests(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster).await?;
+async fn a_rollout_replaces_pods_without_failed_requests(cluster: &TestCluster) -> Result<()> {
+    deploy(cluster).await?;
     build_web_image(WEB_IMAGE_2).await?;
     let addresses = cluster.node_addresses(NODE_PORT)?;
     let load = Load::start(addresses, PATH, "pod=web-", 1, Duration::from_millis(20));
@@ -103,7 +102,7 @@ async fn a_rollout_replaces_pods_without_failed_requests(cluster: Arc<TestCluste
             Ok(())
         })
         .await?;
-    cluster.quorate(&["rollout", "status", "deployment/web"]).await?.ok()?;
+    cluster.ok(&["rollout", "status", "deployment/web"]).await?;
     let from = load.counts().sent;
     wait_for("requests after the rollout", Duration::from_secs(60), async || {
         ensure!(load.counts().sent >= from + 50, "{:?}", load.counts());
@@ -116,26 +115,24 @@ async fn a_rollout_replaces_pods_without_failed_requests(cluster: Arc<TestCluste
     Ok(())
 }
 
-async fn scaling_down_removes_pods(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster).await?;
-    cluster.quorate(&["scale", "deployment/web", "--replicas=5"]).await?.ok()?;
+async fn scaling_down_removes_pods(cluster: &TestCluster) -> Result<()> {
+    deploy(cluster).await?;
+    cluster.ok(&["scale", "deployment/web", "--replicas=5"]).await?;
     cluster.wait_pods_ready("app=web", 5).await?;
-    cluster.quorate(&["scale", "deployment/web", "--replicas=1"]).await?.ok()?;
+    cluster.ok(&["scale", "deployment/web", "--replicas=1"]).await?;
     cluster.wait_pods_ready("app=web", 1).await?;
-    cluster.quorate(&["delete", "deployment", "web"]).await?.ok()?;
+    cluster.ok(&["delete", "deployment", "web"]).await?;
     cluster
         .wait("its pods and replica sets go with it", async || {
             let pods = cluster.pods("app=web").await?.len();
-            let sets =
-                cluster.quorate(&["get", "rs", "-l", "app=web", "-o", "name"]).await?.ok()?;
+            let sets = cluster.ok(&["get", "rs", "-l", "app=web", "-o", "name"]).await?;
             ensure!(pods == 0 && sets.trim().is_empty(), "{pods} pods, {sets}");
             Ok(())
         })
         .await
 }
 
-async fn a_config_map_is_environment_and_file(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn a_config_map_is_environment_and_file(cluster: &TestCluster) -> Result<()> {
     let manifest = format!(
         "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: settings}}\ndata: {{COLOUR: blue, \
          shape.txt: round}}\n---\napiVersion: v1\nkind: Pod\nmetadata: {{name: configured, labels: \
@@ -146,14 +143,13 @@ async fn a_config_map_is_environment_and_file(cluster: Arc<TestCluster>) -> Resu
          settings, key: COLOUR}}}}}}, {{name: HELLO, value: 'very $(COLOUR)'}}]\n    volumeMounts: \
          [{{name: settings, mountPath: /settings}}]\n"
     );
-    let (phase, log) = run_pod(&cluster, "configured", &manifest).await?;
+    let (phase, log) = run_pod(cluster, "configured", &manifest).await?;
     ensure!(phase == "Succeeded", "{phase}: {log}");
     ensure!(log == "blue very blue\nround" || log == "blue very blue\nround\n", "{log:?}");
     Ok(())
 }
 
-async fn containers_of_a_pod_share_network_and_volumes(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn containers_of_a_pod_share_network_and_volumes(cluster: &TestCluster) -> Result<()> {
     let manifest = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: pair, labels: {{app: pair}}}}\nspec:\n  \
          terminationGracePeriodSeconds: 0\n  volumes: [{{name: shared, emptyDir: {{}}}}]\n  \
@@ -164,37 +160,30 @@ async fn containers_of_a_pod_share_network_and_volumes(cluster: Arc<TestCluster>
     );
     cluster.apply(&manifest).await?;
     cluster.wait_pods_ready("app=pair", 1).await?;
-    cluster
-        .wait("the second container got the first one's page", async || {
-            let log = cluster.quorate(&["logs", "pair", "-c", "asker"]).await?.ok()?;
-            ensure!(log.contains("it works"), "{log:?}");
-            Ok(())
-        })
-        .await?;
+    // The second container gets the first one's page.
+    cluster.wait_prints(&["logs", "pair", "-c", "asker"], &["it works"]).await?;
     cluster.quorate(&["logs", "pair", "-c", "nobody"]).await?.fails_with(&["nobody"])?;
-    cluster.quorate(&["delete", "pod", "pair"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "pair"]).await.map(drop)
 }
 
-async fn logs_and_exit_codes(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn logs_and_exit_codes(cluster: &TestCluster) -> Result<()> {
     let pod = script_pod("failing", "seq 1 5; echo problem >&2; exit 7");
-    let (phase, log) = run_pod(&cluster, "failing", &pod).await?;
+    let (phase, log) = run_pod(cluster, "failing", &pod).await?;
     ensure!(phase == "Failed", "{phase}");
     // Docker copies the two streams side by side: only within one is there an order.
     let (problems, numbers): (Vec<&str>, Vec<&str>) =
         log.lines().partition(|line| *line == "problem");
     ensure!(numbers == ["1", "2", "3", "4", "5"] && problems.len() == 1, "{log:?}");
-    let tail = cluster.quorate(&["logs", "failing", "--tail", "2"]).await?.ok()?;
+    let tail = cluster.ok(&["logs", "failing", "--tail", "2"]).await?;
     ensure!(tail.lines().count() == 2, "{tail:?}");
-    let described = cluster.quorate(&["describe", "pod", "failing"]).await?.ok()?;
+    let described = cluster.ok(&["describe", "pod", "failing"]).await?;
     let code = described.lines().find_map(|line| line.trim().strip_prefix("Exit Code:"));
     ensure!(code.is_some_and(|code| code.trim() == "7"), "{described}");
     ensure!(described.contains("Error"), "{described}");
     cluster.quorate(&["logs", "no-such-pod"]).await?.fails_with(&["not found"]).map(drop)
 }
 
-async fn a_failing_container_is_restarted_with_back_off(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn a_failing_container_is_restarted_with_back_off(cluster: &TestCluster) -> Result<()> {
     let manifest = script_pod("crashing", "exit 3").replace("Never", "Always");
     cluster.apply(&manifest).await?;
     cluster
@@ -211,5 +200,5 @@ async fn a_failing_container_is_restarted_with_back_off(cluster: Arc<TestCluster
             Ok(())
         })
         .await?;
-    cluster.quorate(&["delete", "pod", "crashing"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "crashing"]).await.map(drop)
 }

@@ -2,7 +2,6 @@
 //! Docker daemon.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -32,13 +31,9 @@ struct Machine<'h> {
 
 impl Machine<'_> {
     async fn quorate(&self, args: &[&str], input: Option<&str>) -> Result<Output> {
-        let command = self.host.command(process::binary()?);
-        let command = command.as_std();
-        let args = command.get_args().chain(args.iter().map(OsStr::new)).map(OsStr::to_owned);
-        let args: Vec<OsString> = args.collect();
         let cluster = self.folder.join("etc");
         let env = [("QUORATE_CLUSTER", cluster.as_os_str())];
-        process::run(command.get_program(), &args, &env, input).await
+        self.host.run(process::binary()?, args, &env, input).await
     }
 
     /// `quorate init` or `quorate join`, with files of this machine's own.

@@ -6,15 +6,17 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_test_programs::pinned;
+use quorate_test_programs::prometheus::Prometheus;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::{self, has};
-use quorate_testkit::{Options, TestCluster, http};
+use quorate_testkit::{Options, TestCluster};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
+
+use crate::support::ClusterExt as _;
 
 /// SeaweedFS creates the bucket on the first upload.
 const URL: &str = "s3://backups/cluster";
@@ -32,7 +34,13 @@ async fn backups_are_scheduled_uploaded_and_monitored() -> Result<()> {
     let environment = s3.environment();
     let options = Options { masters: 1, nodes: 0, hollow: 1, environment, ..Options::default() };
     let cluster = Box::pin(TestCluster::start(options)).await?;
-    let prometheus = Prometheus::start(&cluster, &temp.path().join("prometheus"), ports.number())?;
+    let job = |name, path| Prometheus::masters_job(&cluster, name, path);
+    let config = json!({
+        "global": {"scrape_interval": "1s"},
+        "rule_files": [format!("{MONITORING}/alerts.yaml")],
+        "scrape_configs": [job("quorate", "/metrics")?, job("cluster", "/metrics/cluster")?],
+    });
+    let prometheus = Prometheus::start(&temp.path().join("prometheus"), ports.number(), &config)?;
     let master = cluster.leader().await?;
     cluster.apply(SECRET).await?;
     let created = cluster.wait("the bucket exists", async || s3.create_bucket().await);
@@ -57,7 +65,7 @@ async fn backups_are_scheduled_uploaded_and_monitored() -> Result<()> {
 
 /// The locations of the backups with this reason, the oldest first: local ones, and those in S3.
 async fn list(cluster: &TestCluster, reason: &str) -> Result<(Vec<String>, Vec<String>)> {
-    let listed = cluster.quorate(&["backup", "list", "-o", "json"]).await?.json()?;
+    let listed = cluster.json(&["backup", "list"]).await?;
     let all = listed.as_array().context("not a list")?.iter();
     let locations = all.filter(|b| b["reason"] == reason).filter_map(|b| b["location"].as_str());
     Ok(locations.map(str::to_owned).partition(|location| !location.starts_with(URL)))
@@ -88,7 +96,7 @@ async fn a_download_equals_the_backup(
     s3: &SeaweedFs,
     dir: &Path,
 ) -> Result<()> {
-    has(&cluster.quorate(&["backup", "now"]).await?.ok()?, &["revision", "uploaded to", URL])?;
+    has(&cluster.ok(&["backup", "now"]).await?, &["revision", "uploaded to", URL])?;
     let (local, uploaded) = list(cluster, "manual").await?;
     ensure!(local.len() == 1 && uploaded.len() == 1, "{local:?} {uploaded:?}");
     let environment = s3.environment();
@@ -105,7 +113,7 @@ async fn a_download_equals_the_backup(
         ensure!(fs::read(dir.join(name))? == fs::read(&local[0])?, "{url} differs");
     }
     let file = dir.join("newest").display().to_string();
-    has(&cluster.quorate(&["snapshot", "verify", &file]).await?.ok()?, &["intact"])?;
+    has(&cluster.ok(&["snapshot", "verify", &file]).await?, &["intact"])?;
 
     download(URL, "newest", KEY[1].1).await?.fails_with(&["already exists"])?;
     download("s3://backups/other", "none", KEY[1].1).await?.fails_with(&["no backups"])?;
@@ -124,7 +132,7 @@ async fn monitoring_uses_existing_metrics(
         ensure!(!queries.is_empty(), "no rules");
         Ok(queries)
     });
-    let mut queries = loaded.await.with_context(|| prometheus.log())?;
+    let mut queries = loaded.await.with_context(|| prometheus.daemon.log_tail())?;
     let dashboard = fs::read_to_string(format!("{MONITORING}/dashboard.json"))?;
     let panels = strings_at("expr", &serde_json::from_str(&dashboard)?);
     ensure!(!panels.is_empty(), "the dashboard has no queries");
@@ -138,9 +146,7 @@ async fn monitoring_uses_existing_metrics(
     });
     exist.await?;
     for query in &queries {
-        let encoded: Vec<String> = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let path = format!("/api/v1/query?query={}", encoded.concat());
-        prometheus.get(&path).await.with_context(|| query.clone())?;
+        prometheus.query(query).await.with_context(|| query.clone())?;
     }
     Ok(())
 }
@@ -166,23 +172,6 @@ fn metric_names(query: &str) -> Vec<&str> {
     words.map(|word| word.trim_end_matches(is_separator)).filter(is_metric).collect()
 }
 
-/// A command for a program of `tools/install/versions`. It runs in the new directory
-/// `dir`, logs there, and is killed when dropped.
-fn server(name: &str, dir: &Path) -> Result<Command> {
-    let program = pinned::program(name)?;
-    fs::create_dir(dir)?;
-    let mut command = Command::new(program);
-    command.current_dir(dir).env_clear().env("HOME", dir).kill_on_drop(true);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(dir.join("log"))?);
-    Ok(command)
-}
-
-fn log_tail(dir: &Path) -> String {
-    let log = fs::read_to_string(dir.join("log")).unwrap_or_default();
-    let lines: Vec<&str> = log.lines().collect();
-    format!("{}/log ends:\n{}", dir.display(), lines[lines.len().saturating_sub(15)..].join("\n"))
-}
-
 /// A running SeaweedFS, on loopback only.
 struct SeaweedFs {
     _process: Child,
@@ -195,7 +184,10 @@ struct SeaweedFs {
 impl SeaweedFs {
     /// Uses the ports that `base` reserves for two masters.
     fn start(dir: &Path, base: u16) -> Result<Self> {
-        let mut command = server("seaweedfs", dir)?;
+        fs::create_dir(dir)?;
+        let mut command = Command::new(pinned::program("seaweedfs")?);
+        command.current_dir(dir).env_clear().env("HOME", dir).kill_on_drop(true);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(dir.join("log"))?);
         command.envs(KEY).args([
             "server",
             "-dir=.",
@@ -246,7 +238,9 @@ impl SeaweedFs {
     }
 
     fn log(&self) -> String {
-        log_tail(&self.dir)
+        let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        format!("SeaweedFS's log ends:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
     }
 }
 
@@ -256,50 +250,5 @@ impl Drop for SeaweedFs {
             // It may not have got as far as creating it.
             let _ = fs::remove_file(socket);
         }
-    }
-}
-
-/// A running Prometheus that has the alert rules and scrapes the master.
-struct Prometheus {
-    _process: Child,
-    dir: PathBuf,
-    address: SocketAddr,
-}
-
-impl Prometheus {
-    fn start(cluster: &TestCluster, dir: &Path, port: u16) -> Result<Self> {
-        let mut command = server("prometheus", dir)?;
-        let url = cluster.file()?.masters.first().context("no master")?.url.clone();
-        let pki = cluster.dir().join("pki");
-        let job = |name: &str, path: &str| {
-            json!({
-                "job_name": name, "scheme": "https", "metrics_path": path,
-                "tls_config": {
-                    "ca_file": pki.join("ca.crt"),
-                    "cert_file": pki.join("admin.crt"),
-                    "key_file": pki.join("admin.key"),
-                },
-                "static_configs": [{"targets": [url.trim_start_matches("https://")]}],
-            })
-        };
-        let config = json!({
-            "global": {"scrape_interval": "1s"},
-            "rule_files": [format!("{MONITORING}/alerts.yaml")],
-            "scrape_configs": [job("quorate", "/metrics"), job("cluster", "/metrics/cluster")],
-        });
-        fs::write(dir.join("prometheus.yml"), config.to_string())?;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        command.arg(format!("--web.listen-address={address}"));
-        let process = command.spawn().context("failed to start Prometheus")?;
-        Ok(Self { _process: process, dir: dir.to_owned(), address })
-    }
-
-    async fn get(&self, path: &str) -> Result<Value> {
-        let body = http::get(self.address, path, Duration::from_secs(10)).await?;
-        Ok(serde_json::from_str::<Value>(&body)?["data"].take())
-    }
-
-    fn log(&self) -> String {
-        log_tail(&self.dir)
     }
 }

@@ -1,6 +1,5 @@
 //! End-to-end test of a master whose data is damaged.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
@@ -18,7 +17,7 @@ pub(super) fn cases() -> Vec<Case> {
     cases![a_lost_log_is_reported_and_repaired]
 }
 
-async fn a_lost_log_is_reported_and_repaired(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_lost_log_is_reported_and_repaired(cluster: &TestCluster) -> Result<()> {
     let reports = async |words: &[&str]| {
         let check = async || has(&cluster.quorate(&["status"]).await?.to_string(), words);
         cluster.wait(words[0], check).await

@@ -8,6 +8,8 @@ use anyhow::{Context, Result, ensure};
 use quorate_testkit::{Options, TestCluster};
 use serde_json::json;
 
+use crate::support::ClusterExt as _;
+
 /// Values of Secrets. They are valid base64, so they are stored as they are, and no four characters
 /// repeat, so compression does not hide them.
 const PASSWORD: &str = "Zq7Xw2Kp9Vb4Nm6Tj1Hd8Gf3Ls5Rc0Yu";
@@ -49,8 +51,8 @@ async fn start_over_without_a_key(cluster: &TestCluster) -> Result<()> {
 async fn enabling_erases_the_plaintext(cluster: &TestCluster) -> Result<String> {
     create_secret(cluster, "kept", PASSWORD).await?;
     create_secret(cluster, "deleted", DELETED_PASSWORD).await?;
-    cluster.quorate(&["delete", "secret", "deleted"]).await?.ok()?;
-    let status = cluster.quorate(&["encryption", "status"]).await?.ok()?;
+    cluster.ok(&["delete", "secret", "deleted"]).await?;
+    let status = cluster.ok(&["encryption", "status"]).await?;
     ensure!(status.contains("disabled"), "{status}");
     cluster.quorate(&["encryption", "rotate"]).await?.fails_with(&["not enabled"])?;
     ensure_present(cluster, PASSWORD).await?;
@@ -61,7 +63,7 @@ async fn enabling_erases_the_plaintext(cluster: &TestCluster) -> Result<String> 
     enabled.ok()?;
     ensure_absent(cluster, &[PASSWORD, DELETED_PASSWORD]).await?;
     ensure_readable(cluster).await?;
-    let again = cluster.quorate(&["encryption", "enable"]).await?.ok()?;
+    let again = cluster.ok(&["encryption", "enable"]).await?;
     ensure!(again.contains("already enabled"), "{again}");
     active_key(cluster).await
 }
@@ -69,7 +71,7 @@ async fn enabling_erases_the_plaintext(cluster: &TestCluster) -> Result<String> 
 async fn rotation_erases_the_old_ciphertext(cluster: &TestCluster, old: &str) -> Result<String> {
     let old_ciphertext = format!("quorate:enc:v1:{old}:");
     ensure!(find(&snapshot(cluster).await?, &old_ciphertext).is_some(), "nothing uses key {old}");
-    cluster.quorate(&["encryption", "rotate"]).await?.ok()?;
+    cluster.ok(&["encryption", "rotate"]).await?;
     let new = active_key(cluster).await?;
     ensure!(new != old, "the key is still {old}");
     ensure!(fs::read_to_string(key_file(cluster))?.contains(old), "old backups need key {old}");
@@ -91,7 +93,7 @@ async fn masters_start_only_with_the_active_key(
     let name = &masters[0].name;
     cluster.start_again(name)?;
     cluster.wait_exited(name).await?;
-    let log = fs::read_to_string(cluster.dir().join(name).join("log"))?;
+    let log = cluster.log(name)?;
     let explains = |line: &str| {
         line.contains(&format!("key {active} is needed")) && line.contains("pki/encryption.key")
     };
@@ -108,25 +110,21 @@ fn key_file(cluster: &TestCluster) -> PathBuf {
 }
 
 async fn create_secret(cluster: &TestCluster, name: &str, password: &str) -> Result<()> {
-    cluster
-        .wait("the namespace default exists", async || {
-            cluster.quorate(&["get", "namespace", "default"]).await?.ok()
-        })
-        .await?;
+    cluster.wait_prints(&["get", "namespace", "default"], &["default"]).await?;
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name},
                         "data": {"password": password}});
     cluster.apply(&secret.to_string()).await.map(drop)
 }
 
 async fn ensure_readable(cluster: &TestCluster) -> Result<()> {
-    let secret = cluster.quorate(&["get", "secret", "kept", "-o", "json"]).await?.json()?;
+    let secret = cluster.json(&["get", "secret", "kept"]).await?;
     ensure!(secret["data"]["password"] == PASSWORD, "{secret}");
     Ok(())
 }
 
 /// The key of a cluster whose encryption is finished.
 async fn active_key(cluster: &TestCluster) -> Result<String> {
-    let status = cluster.quorate(&["encryption", "status"]).await?.ok()?;
+    let status = cluster.ok(&["encryption", "status"]).await?;
     let id = status.lines().find_map(|line| line.strip_prefix("Encryption: enabled with key "));
     let id = id.with_context(|| format!("encryption is not enabled:\n{status}"))?.to_owned();
     let reported = async || {
@@ -139,7 +137,7 @@ async fn active_key(cluster: &TestCluster) -> Result<String> {
 
 async fn snapshot(cluster: &TestCluster) -> Result<PathBuf> {
     let path = cluster.dir().join(format!("{:x}.snapshot", rand::random::<u64>()));
-    cluster.quorate(&["snapshot", "save", &path.display().to_string()]).await?.ok()?;
+    cluster.ok(&["snapshot", "save", &path.display().to_string()]).await?;
     Ok(path)
 }
 

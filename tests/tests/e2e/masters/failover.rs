@@ -1,7 +1,6 @@
 //! End-to-end tests of master failures: no acknowledged write is lost, and no container restarts.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::cases;
@@ -13,10 +12,11 @@ use quorate_client::{Client, ClientOptions, Event, WatchOptions, WriteOptions};
 use quorate_objects::Typed;
 use quorate_test_programs::writer::{self, Journal, Writers, config_map};
 use quorate_testkit::docker::Container;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{TestCluster, wait_for};
+use serde_json::json;
 
 use super::in_cluster::pods_leave_a_frozen_master;
+use crate::support::{ClusterExt as _, manifests};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -39,14 +39,7 @@ pub(super) fn cases() -> Vec<Case> {
 
 /// Two pods to watch: a master's death must not touch them.
 async fn containers_under_watch(cluster: &TestCluster) -> Result<Vec<Container>> {
-    build_web_image(WEB_IMAGE).await?;
-    let manifest = format!(
-        "apiVersion: apps/v1\nkind: Deployment\nmetadata: {{name: steady}}\nspec:\n  replicas: 2\n  \
-         selector: {{matchLabels: {{app: steady}}}}\n  template:\n    metadata: {{labels: {{app: \
-         steady}}}}\n    spec:\n      terminationGracePeriodSeconds: 1\n      containers: \
-         [{{name: web, image: '{WEB_IMAGE}'}}]\n"
-    );
-    cluster.apply(&manifest).await?;
+    cluster.apply(&manifests::deployment("steady", 2, json!({}))).await?;
     cluster.wait_pods_ready("app=steady", 2).await?;
     cluster.wait_no_leftover_containers().await?;
     cluster.containers().await
@@ -78,9 +71,9 @@ async fn more_writes(writers: &Writers, count: usize) -> Result<()> {
 }
 
 async fn no_acknowledged_write_is_lost_when_the_leader_is_killed(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    let before = containers_under_watch(&cluster).await?;
+    let before = containers_under_watch(cluster).await?;
     let clients = (0..4).map(|_| cluster.client()).collect::<Result<_>>()?;
     let writers = Writers::start("killed", clients);
     more_writes(&writers, 100).await?;
@@ -91,25 +84,21 @@ async fn no_acknowledged_write_is_lost_when_the_leader_is_killed(
     println!("  leader killed to next acknowledged write: {} ms", delay.as_millis());
     more_writes(&writers, 100).await?;
     // The first leader of a new cluster is no exception.
-    let noticed = |name: &str| {
-        let log = std::fs::read_to_string(cluster.dir().join(name).join("log")).unwrap_or_default();
-        log.contains("the leader's process exited")
-    };
+    let noticed =
+        |name| cluster.log(name).is_ok_and(|log| log.contains("the leader's process exited"));
     ensure!(["m1", "m2", "m3"].into_iter().any(noticed), "only the election timeout has noticed");
     cluster.wait_leader(&leader).await?;
     let (label, journal) = writers.stop().await;
     ensure!(journal.unknown.is_empty(), "{:?}", journal.unknown);
     writer::check(&cluster.client()?, &label, &journal).await?;
-    unchanged(&cluster, &before).await?;
+    unchanged(cluster, &before).await?;
     cluster.heal().await?;
     // The one that was dead has caught up, and answers for itself.
     let reborn = cluster.client_of(&leader, Duration::from_secs(10))?;
     writer::check(&reborn, &label, &journal).await
 }
 
-async fn no_acknowledged_write_is_lost_when_the_leader_stalls(
-    cluster: Arc<TestCluster>,
-) -> Result<()> {
+async fn no_acknowledged_write_is_lost_when_the_leader_stalls(cluster: &TestCluster) -> Result<()> {
     let clients = (0..2).map(|_| cluster.client()).collect::<Result<_>>()?;
     let writers = Writers::start("stalled", clients);
     more_writes(&writers, 50).await?;
@@ -145,16 +134,14 @@ async fn keys_are_honoured(cluster: &TestCluster) -> Result<()> {
 
 /// How often the masters have logged that the leader is frozen.
 fn frozen_leaders_detected(cluster: &TestCluster) -> Result<usize> {
-    let count = |name: &str| {
-        let log = std::fs::read_to_string(cluster.dir().join(name).join("log"))?;
-        Ok(log.matches("the leader is frozen or unreachable").count())
-    };
+    let count =
+        |name| Ok(cluster.log(name)?.matches("the leader is frozen or unreachable").count());
     ["m1", "m2", "m3"].into_iter().map(count).sum()
 }
 
-async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: Arc<TestCluster>) -> Result<()> {
+async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: &TestCluster) -> Result<()> {
     cluster.wait_ready().await?;
-    keys_are_honoured(&cluster).await?;
+    keys_are_honoured(cluster).await?;
     let leader = cluster.leader().await?;
     let mut file = cluster.file()?;
     file.masters.sort_by_key(|master| master.name != leader);
@@ -164,7 +151,7 @@ async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: Arc<TestClust
         client.create(&config_map(name, "frozen", "x"), &WriteOptions::default()).await
     };
     create(&connected, "before-freeze").await?;
-    let detected = frozen_leaders_detected(&cluster)?;
+    let detected = frozen_leaders_detected(cluster)?;
     cluster.signal(&leader, Signal::SIGSTOP)?;
     // Its threads run on until one of them has received the signal.
     let paused = async || cluster.is_paused(&leader).then_some(()).context("it is still running");
@@ -175,20 +162,20 @@ async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: Arc<TestClust
     sent.context("a write that the frozen leader received")?;
     unsent.context("a write that waited for its TLS handshake")?;
     next.context("the next write")?;
-    ensure!(frozen_leaders_detected(&cluster)? > detected, "only the election timeout has noticed");
+    ensure!(frozen_leaders_detected(cluster)? > detected, "only the election timeout has noticed");
     cluster.wait_ready().await
 }
 
 /// As when their virtual machine is paused: for longer than a frozen leader gets, and shorter than the
 /// election timeout.
-async fn a_pause_of_all_masters_deposes_no_leader(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_pause_of_all_masters_deposes_no_leader(cluster: &TestCluster) -> Result<()> {
     let writers = Writers::start("paused", vec![cluster.client()?]);
     more_writes(&writers, 50).await?;
     let leader = cluster.leader().await?;
     let mut masters = cluster.file()?.masters;
     // The followers stop first, and resume first.
     masters.sort_by_key(|master| master.name == leader);
-    let detected = frozen_leaders_detected(&cluster)?;
+    let detected = frozen_leaders_detected(cluster)?;
     for _ in 0..3 {
         masters.iter().try_for_each(|master| cluster.signal(&master.name, Signal::SIGSTOP))?;
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -196,11 +183,11 @@ async fn a_pause_of_all_masters_deposes_no_leader(cluster: Arc<TestCluster>) -> 
         more_writes(&writers, 50).await?;
     }
     writers.stop().await;
-    ensure!(frozen_leaders_detected(&cluster)? == detected, "the followers deposed the leader");
+    ensure!(frozen_leaders_detected(cluster)? == detected, "the followers deposed the leader");
     Ok(())
 }
 
-async fn a_planned_end_of_the_leader_fails_no_write(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_planned_end_of_the_leader_fails_no_write(cluster: &TestCluster) -> Result<()> {
     // Some are connected with the master that goes, others reach it through another one.
     let client = |begin: usize| {
         let mut file = cluster.file()?;
@@ -222,8 +209,8 @@ async fn a_planned_end_of_the_leader_fails_no_write(cluster: Arc<TestCluster>) -
     writer::check(&cluster.client()?, &label, &journal).await
 }
 
-async fn each_master_in_turn(cluster: Arc<TestCluster>) -> Result<()> {
-    let before = containers_under_watch(&cluster).await?;
+async fn each_master_in_turn(cluster: &TestCluster) -> Result<()> {
+    let before = containers_under_watch(cluster).await?;
     let client = cluster.client()?;
     for (round, name) in ["m1", "m2", "m3"].into_iter().enumerate() {
         cluster.kill(name).await?;
@@ -236,14 +223,14 @@ async fn each_master_in_turn(cluster: Arc<TestCluster>) -> Result<()> {
                 }
             })
             .await?;
-        cluster.quorate(&["status"]).await?.ok()?;
+        cluster.ok(&["status"]).await?;
         cluster.heal().await?;
     }
-    unchanged(&cluster, &before).await
+    unchanged(cluster, &before).await
 }
 
 /// Its kernel still accepts connections, and nothing more comes.
-async fn a_new_client_passes_over_a_master_that_hangs(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_new_client_passes_over_a_master_that_hangs(cluster: &TestCluster) -> Result<()> {
     let first = cluster.file()?.masters.remove(0).name;
     cluster.signal(&first, Signal::SIGSTOP)?;
     let led = cluster.wait_leader(&first).await;
@@ -254,7 +241,7 @@ async fn a_new_client_passes_over_a_master_that_hangs(cluster: Arc<TestCluster>)
 }
 
 async fn status_reports_the_successor_of_a_leader_that_has_just_frozen(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
     let leader = cluster.leader().await?;
     cluster.signal(&leader, Signal::SIGSTOP)?;
@@ -265,8 +252,8 @@ async fn status_reports_the_successor_of_a_leader_that_has_just_frozen(
     Ok(())
 }
 
-async fn a_minority_refuses_writes_promptly(cluster: Arc<TestCluster>) -> Result<()> {
-    let before = containers_under_watch(&cluster).await?;
+async fn a_minority_refuses_writes_promptly(cluster: &TestCluster) -> Result<()> {
+    let before = containers_under_watch(cluster).await?;
     let leader = cluster.leader().await?;
     let followers: Vec<String> =
         cluster.file()?.masters.into_iter().map(|m| m.name).filter(|m| *m != leader).collect();
@@ -281,24 +268,24 @@ async fn a_minority_refuses_writes_promptly(cluster: Arc<TestCluster>) -> Result
     let status = cluster.quorate(&["status"]).await?.within(Duration::from_secs(20))?;
     let text = format!("{}{}", status.stdout, status.stderr).to_lowercase();
     ensure!(text.contains("majority") || text.contains("quorum"), "{status}");
-    unchanged(&cluster, &before).await?;
+    unchanged(cluster, &before).await?;
     cluster.heal().await?;
-    unchanged(&cluster, &before).await
+    unchanged(cluster, &before).await
 }
 
-async fn all_masters_at_once(cluster: Arc<TestCluster>) -> Result<()> {
-    let before = containers_under_watch(&cluster).await?;
+async fn all_masters_at_once(cluster: &TestCluster) -> Result<()> {
+    let before = containers_under_watch(cluster).await?;
     let writers = Writers::start("all", vec![cluster.client()?]);
     more_writes(&writers, 50).await?;
     for master in cluster.file()?.masters {
         cluster.kill(&master.name).await?;
     }
-    unchanged(&cluster, &before).await?;
+    unchanged(cluster, &before).await?;
     cluster.heal().await?;
     let (label, journal) = writers.stop().await;
     writer::check(&cluster.client()?, &label, &journal).await?;
-    watch_from_the_first(&cluster, &journal).await?;
-    unchanged(&cluster, &before).await
+    watch_from_the_first(cluster, &journal).await?;
+    unchanged(cluster, &before).await
 }
 
 /// Whoever has watched goes on where it was, though no process remembers anything.
@@ -325,8 +312,8 @@ async fn watch_from_the_first(cluster: &TestCluster, journal: &Journal) -> Resul
     Ok(())
 }
 
-async fn the_majority_is_lost_for_good(cluster: Arc<TestCluster>) -> Result<()> {
-    let before = containers_under_watch(&cluster).await?;
+async fn the_majority_is_lost_for_good(cluster: &TestCluster) -> Result<()> {
+    let before = containers_under_watch(cluster).await?;
     let masters = cluster.file()?.masters;
     let [first, second, survivor] = &masters[..] else { bail!("three masters: {masters:?}") };
     // From here on, what is acknowledged is on the survivor's disk.
@@ -339,17 +326,17 @@ async fn the_majority_is_lost_for_good(cluster: Arc<TestCluster>) -> Result<()> 
     cluster.kill(&survivor.name).await?;
     cluster.quorate(&recover).await?.fails_with(&[&second.name, "is still listening"])?;
     cluster.kill(&second.name).await?;
-    cluster.quorate(&recover).await?.ok()?;
+    cluster.ok(&recover).await?;
     cluster.start_again(&survivor.name)?;
     more_writes(&writers, 50).await?;
     let (label, journal) = writers.stop().await;
     writer::check(&cluster.client()?, &label, &journal).await?;
     // The agents obey it, and have touched nothing.
-    cluster.quorate(&["scale", "deployment/steady", "--replicas", "4"]).await?.ok()?;
+    cluster.ok(&["scale", "deployment/steady", "--replicas", "4"]).await?;
     cluster.wait_pods_ready("app=steady", 4).await?;
     let after = cluster.containers().await?;
     ensure!(before.iter().all(|old| after.contains(old)), "{before:#?}\nand after: {after:#?}");
-    let status = cluster.quorate(&["status", "-o", "json"]).await?.json()?;
+    let status = cluster.json(&["status"]).await?;
     ensure!(status["quorum"] == true, "{status}");
     Ok(())
 }

@@ -1,25 +1,23 @@
 //! Clients in pods, which reach the masters through the `kubernetes` Service.
 
-use std::sync::Arc;
-
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
 use quorate_test_programs::Kubectl;
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::process::has;
 use serde_json::json;
+
+use crate::support::ClusterExt as _;
 
 /// Names, and whether the pod uses the host's network.
 const PODS: [(&str, bool); 2] = [("watcher", false), ("host-watcher", true)];
 
 /// Runs on installed machines, for nftables, and under `quorate up`, for the userspace proxy.
-pub(crate) async fn pods_leave_a_frozen_master(cluster: Arc<TestCluster>) -> Result<()> {
-    cluster.build_web_image(WEB_IMAGE).await?;
+pub(crate) async fn pods_leave_a_frozen_master(cluster: &TestCluster) -> Result<()> {
     let masters = cluster.file()?.masters;
     let server = &masters.first().context("no master")?.url;
-    let kubeconfig = cluster.quorate(&["kubeconfig", "--server", server]).await?.ok()?;
-    let k = Kubectl::newest(&cluster).await?.with_kubeconfig(&kubeconfig)?;
+    let kubeconfig = cluster.ok(&["kubeconfig", "--server", server]).await?;
+    let k = Kubectl::newest(cluster).await?.with_kubeconfig(&kubeconfig)?;
     let program = std::fs::canonicalize(k.command(&[]).as_std().get_program())?;
     let account = "--serviceaccount=default:default";
     k.ok(&["create", "rolebinding", "watcher", "--clusterrole=view", account]).await?;
@@ -49,11 +47,11 @@ pub(crate) async fn pods_leave_a_frozen_master(cluster: Arc<TestCluster>) -> Res
         });
         cluster.apply(&pod.to_string()).await?;
     }
-    expect_event(&cluster, "watched-first").await?;
+    expect_event(cluster, "watched-first").await?;
     // A watch stays on its master until that one freezes, so each is hit at least once.
     for master in &masters {
         cluster.signal(&master.name, Signal::SIGSTOP)?;
-        let seen = expect_event(&cluster, &format!("watched-{}", master.name)).await;
+        let seen = expect_event(cluster, &format!("watched-{}", master.name)).await;
         cluster.signal(&master.name, Signal::SIGCONT)?;
         seen?;
         cluster.wait_ready().await?;
@@ -68,8 +66,7 @@ async fn expect_event(cluster: &TestCluster, name: &str) -> Result<()> {
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}).to_string();
     cluster.wait("a write", async || cluster.apply(&map).await).await?;
     for (pod, _) in PODS {
-        let seen = async || has(&cluster.quorate(&["logs", pod]).await?.ok()?, &[name]);
-        cluster.wait(&format!("{pod} sees {name}"), seen).await?;
+        cluster.wait_prints(&["logs", pod], &[name]).await?;
     }
     Ok(())
 }

@@ -3,11 +3,11 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientOptions};
 use quorate_test_programs::etcdctl::etcdctl;
@@ -135,7 +135,7 @@ fn arguments(cluster: &TestCluster, name: &str) -> Result<Vec<String>> {
 
 /// (name, learner, leader) of each member.
 async fn members(cluster: &TestCluster) -> Result<Vec<(String, bool, bool)>> {
-    let listed = cluster.quorate(&["members", "list", "-o", "json"]).await?.json()?;
+    let listed = cluster.json(&["members", "list"]).await?;
     let listed = listed.as_array().context("a list")?.iter();
     let member = |m: &serde_json::Value| {
         let name = m["name"].as_str().unwrap_or_default().to_owned();
@@ -144,12 +144,12 @@ async fn members(cluster: &TestCluster) -> Result<Vec<(String, bool, bool)>> {
     Ok(listed.map(member).collect())
 }
 
-async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_dead_master_is_replaced_by_a_new_one(cluster: &TestCluster) -> Result<()> {
     let leader = cluster.leader().await?;
     let dead = ["m3", "m2"].into_iter().find(|name| *name != leader).context("a follower")?;
-    put(&cluster, "replaced/before", "1").await?;
+    put(cluster, "replaced/before", "1").await?;
     cluster.kill(dead).await?;
-    put(&cluster, "replaced/meanwhile", "2").await?;
+    put(cluster, "replaced/meanwhile", "2").await?;
 
     let place = MasterSpec::find()?;
     let (client, peer) = (place.client_url(), place.peer_url());
@@ -157,18 +157,18 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     let replace = [&["members", "replace", dead, dead], urls.as_slice()].concat();
     cluster.quorate(&replace).await?.fails_with(&["must have a different name"])?;
     let replace = [&["members", "replace", dead, "m4"], urls.as_slice()].concat();
-    let said = cluster.quorate(&replace).await?.ok()?;
+    let said = cluster.ok(&replace).await?;
     ensure!(said.contains(&format!("{dead} removed")) && said.contains("m4 added"), "{said}");
 
-    let known = format!("{};{}", initial_masters_of(&cluster, &leader)?, place.entry("m4"));
+    let known = format!("{};{}", initial_masters_of(cluster, &leader)?, place.entry("m4"));
     let id = cluster.file()?.cluster_id;
     let data = cluster.dir().join("m4-data");
-    let key = key_file(&cluster);
+    let key = key_file(cluster);
     let flags = ["--join", "--encryption-key-file", &key];
-    let mut m4 = Master::start(&cluster, ("m4", &place), (&id, &known), &data, &flags)?;
+    let mut m4 = Master::start(cluster, ("m4", &place), (&id, &known), &data, &flags)?;
     ensure!(m4.get("replaced/meanwhile").await? == "2");
     wait_for("a vote for m4", WAIT_TIMEOUT, async || {
-        let members = members(&cluster).await?;
+        let members = members(cluster).await?;
         let names: Vec<_> = members.iter().map(|(name, ..)| name.as_str()).collect();
         ensure!(names.contains(&"m4") && !names.contains(&dead), "{members:?}");
         ensure!(members.iter().all(|(_, learner, _)| !learner), "{members:?}");
@@ -181,7 +181,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     let masters: Vec<_> = masters.collect();
     ensure!(masters.iter().any(|name| name == "m4") && !masters.iter().any(|name| name == dead));
     wait_for("a healthy cluster", WAIT_TIMEOUT, async || {
-        let status = cluster.quorate(&["status", "-o", "json"]).await?.json()?;
+        let status = cluster.json(&["status"]).await?;
         ensure!(status["health"] == "healthy" && status["tolerance"] == 1, "{status}");
         // It was started without the cluster's CIDRs.
         let warnings = status["warnings"].to_string();
@@ -194,7 +194,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     let third = cluster.file()?.masters.into_iter().map(|master| master.name);
     let third = third.into_iter().find(|name| *name != leader && name != dead).context("three")?;
     cluster.kill(&third).await?;
-    put(&cluster, "replaced/by two", "3").await?;
+    put(cluster, "replaced/by two", "3").await?;
     ensure!(m4.get("replaced/by two").await? == "3");
     cluster.start_again(&third)?;
 
@@ -209,15 +209,15 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     })
     .await?;
 
-    cluster.quorate(&["members", "remove", "m4"]).await?.ok()?;
+    cluster.ok(&["members", "remove", "m4"]).await?;
     wait_for("the end of m4", WAIT_TIMEOUT, async || {
         ensure!(m4.child.try_wait()?.is_some(), "it still runs");
         Ok(())
     })
     .await?;
-    let names: Vec<_> = members(&cluster).await?.into_iter().map(|(name, ..)| name).collect();
+    let names: Vec<_> = members(cluster).await?.into_iter().map(|(name, ..)| name).collect();
     ensure!(names.len() == 2 && !names.iter().any(|name| name == "m4"), "{names:?}");
-    put(&cluster, "replaced/after", "4").await
+    put(cluster, "replaced/after", "4").await
 }
 
 /// The entry of one master.
@@ -228,12 +228,12 @@ fn initial_masters_of(cluster: &TestCluster, name: &str) -> Result<String> {
     found.map(str::to_owned).with_context(|| format!("no {name} in {all}"))
 }
 
-async fn a_state_is_rebuilt_from_the_others(cluster: Arc<TestCluster>) -> Result<()> {
-    put(&cluster, "rebuilt", "yes").await?;
+async fn a_state_is_rebuilt_from_the_others(cluster: &TestCluster) -> Result<()> {
+    put(cluster, "rebuilt", "yes").await?;
     let leader = cluster.leader().await?;
-    let members = members(&cluster).await?;
+    let members = members(cluster).await?;
     let (name, ..) = members.iter().find(|(name, ..)| *name != leader).context("a follower")?;
-    let args = arguments(&cluster, name)?;
+    let args = arguments(cluster, name)?;
     cluster.kill(name).await?;
 
     let log = cluster.dir().join("rebuild.log");
@@ -260,16 +260,16 @@ async fn a_state_is_rebuilt_from_the_others(cluster: Arc<TestCluster>) -> Result
     rebuilt.kill().await?;
     // Without the flag it goes on from there.
     cluster.start_again(name)?;
-    put(&cluster, "rebuilt", "twice").await
+    put(cluster, "rebuilt", "twice").await
 }
 
-async fn a_master_that_is_not_admitted_names_no_members(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_master_that_is_not_admitted_names_no_members(cluster: &TestCluster) -> Result<()> {
     // Its disk is empty, and nobody says that it may take part.
     let (first, own, third) = (MasterSpec::find()?, MasterSpec::find()?, MasterSpec::find()?);
     let masters = [first.entry("alone-1"), own.entry("alone-2"), third.entry("alone-3")].join(";");
     let data = cluster.dir().join("alone-2");
     let identity = ("alone", masters.as_str());
-    let mut master = Master::start(&cluster, ("alone-2", &own), identity, &data, &[])?;
+    let mut master = Master::start(cluster, ("alone-2", &own), identity, &data, &[])?;
     let options = ClientOptions { timeout: Duration::from_secs(2), ..ClientOptions::default() };
     let client = Client::new(vec![own.client_url()], options)?;
     wait_for("its status", WAIT_TIMEOUT, async || {
@@ -287,21 +287,21 @@ async fn a_master_that_is_not_admitted_names_no_members(cluster: Arc<TestCluster
 }
 
 /// As docs/reference/certificates.md has it: certificates, a master, and a file that only names it.
-async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_master_on_a_machine_of_its_own(cluster: &TestCluster) -> Result<()> {
     let (place, admin) = (MasterSpec::find()?, cluster.dir().join("admin"));
     let (dir, pki) = (admin.display().to_string(), admin.join("pki").display().to_string());
     let certificates = ["certificates", "--dir", &pki, "--master", "p1=127.0.0.1"];
-    let made = cluster.quorate(&certificates).await?.ok()?;
+    let made = cluster.ok(&certificates).await?;
     ensure!(made.contains("p1/master.crt"), "{made}");
     let masters = place.entry("p1").replace("http:", "https:");
     let (data, own) = (cluster.dir().join("p1-data"), format!("{pki}/p1"));
     let id = ("production", masters.as_str());
-    let mut p1 = Master::start(&cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
+    let mut p1 = Master::start(cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
     let url = place.client_url().replace("http:", "https:");
     let file = serde_json::json!({"masters": [{"name": "p1", "url": url}]});
     std::fs::write(admin.join("cluster.json"), file.to_string())?;
     wait_for("its status", WAIT_TIMEOUT, async || {
-        let status = cluster.quorate(&["--cluster", &dir, "status"]).await?.ok()?;
+        let status = cluster.ok(&["--cluster", &dir, "status"]).await?;
         ensure!(status.contains("healthy"), "{status}");
         Ok(())
     })
@@ -310,7 +310,7 @@ async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<(
     // Its disk is lost, and nobody is there to say so.
     p1.child.kill().await?;
     std::fs::remove_dir_all(&data)?;
-    let mut p1 = Master::start(&cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
+    let mut p1 = Master::start(cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
     ensure!(!tokio::time::timeout(WAIT_TIMEOUT, p1.child.wait()).await??.success());
     let said = std::fs::read_to_string(&p1.log)?;
     ensure!(said.contains("refusing to bootstrap a second one") && !data.exists(), "{said}");
@@ -326,11 +326,8 @@ async fn at(cluster: &TestCluster, master: &Master, args: &[&str]) -> Result<Out
     cluster.quorate(&[&["--cluster", &dir.display().to_string()], args].concat()).await
 }
 
-async fn the_data_of_every_version_opens_and_can_be_finalized(
-    cluster: Arc<TestCluster>,
-) -> Result<()> {
-    let newest =
-        cluster.quorate(&["version", "-o", "json"]).await?.json()?["clusterVersion"].clone();
+async fn the_data_of_every_version_opens_and_can_be_finalized(cluster: &TestCluster) -> Result<()> {
+    let newest = cluster.json(&["version"]).await?["clusterVersion"].clone();
     for version in 1..=newest.as_u64().context("a cluster version")? {
         let fixture = format!("{}/fixtures/version-{version}", env!("CARGO_MANIFEST_DIR"));
         let dir = cluster.dir().join(format!("version-{version}"));
@@ -350,47 +347,47 @@ async fn the_data_of_every_version_opens_and_can_be_finalized(
         let keys = if version >= 3 { vec!["--encryption-key-file", &key] } else { Vec::new() };
         let restore = ["snapshot", "restore", &snapshot, "--data-dir", &restored];
         let restore = [restore.as_slice(), of.as_slice(), keys.as_slice()].concat();
-        cluster.quorate(&restore).await?.ok()?;
+        cluster.ok(&restore).await?;
 
         for data in [dir.join("m1"), dir.join("restored")] {
             let mut master =
-                Master::start(&cluster, ("m1", &place), ("fixture", &masters), &data, &keys)?;
+                Master::start(cluster, ("m1", &place), ("fixture", &masters), &data, &keys)?;
             ensure!(
                 master.get("kept").await? == "second" && master.get("deleted").await?.is_empty()
             );
             let kept =
-                at(&cluster, &master, &["get", "configmap", "kept", "-o", "json"]).await?.json()?;
+                at(cluster, &master, &["get", "configmap", "kept", "-o", "json"]).await?.json()?;
             ensure!(kept["data"]["answer"] == "42", "{kept}");
             if !keys.is_empty() {
                 let get = ["get", "secret", "kept", "-o", "json"];
-                let secret = at(&cluster, &master, &get).await?.json()?;
+                let secret = at(cluster, &master, &get).await?.json()?;
                 ensure!(secret["data"]["answer"] == "NDI=", "{secret}");
             }
             if version >= 4 {
                 let get = ["get", "release", "kept", "-o", "json"];
-                let release = at(&cluster, &master, &get).await?.json()?;
+                let release = at(cluster, &master, &get).await?.json()?;
                 ensure!(release["status"]["number"] == 1, "{release}");
             }
             let current = async || -> Result<serde_json::Value> {
-                Ok(at(&cluster, &master, &["version", "-o", "json"]).await?.json()?["clusterVersion"].take())
+                Ok(at(cluster, &master, &["version", "-o", "json"]).await?.json()?["clusterVersion"].take())
             };
-            at(&cluster, &master, &["upgrade", "finalize", "--dry-run"]).await?.ok()?;
+            at(cluster, &master, &["upgrade", "finalize", "--dry-run"]).await?.ok()?;
             ensure!(current().await? == version, "the version rose by itself");
-            at(&cluster, &master, &["upgrade", "finalize"]).await?.ok()?;
+            at(cluster, &master, &["upgrade", "finalize"]).await?.ok()?;
             ensure!(current().await? == newest);
-            at(&cluster, &master, &["create", "namespace", "after"]).await?.ok()?;
+            at(cluster, &master, &["create", "namespace", "after"]).await?.ok()?;
             master.child.kill().await?;
         }
     }
     Ok(())
 }
 
-async fn a_full_store_is_emptied_and_compacted(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_full_store_is_emptied_and_compacted(cluster: &TestCluster) -> Result<()> {
     let (place, data) = (MasterSpec::find()?, cluster.dir().join("full-data"));
     let (masters, quota) = (place.entry("full"), ["--size-budget-mb", "16"]);
-    let mut master = Master::start(&cluster, ("full", &place), ("full", &masters), &data, &quota)?;
+    let mut master = Master::start(cluster, ("full", &place), ("full", &masters), &data, &quota)?;
     master.get("up").await?;
-    at(&cluster, &master, &["create", "namespace", "large"]).await?.ok()?;
+    at(cluster, &master, &["create", "namespace", "large"]).await?.ok()?;
     let file = cluster.dir().join("large.json");
     let mut number = 0;
     wait_for("the quota", WAIT_TIMEOUT, async || {
@@ -402,29 +399,29 @@ async fn a_full_store_is_emptied_and_compacted(cluster: Arc<TestCluster>) -> Res
         let large = serde_json::json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": text, "b": text},
             "metadata": {"name": format!("c{number}"), "namespace": "large"}});
         std::fs::write(&file, large.to_string())?;
-        at(&cluster, &master, &["create", "-f", &file.display().to_string()]).await?.fails_with(&["no space"])
+        at(cluster, &master, &["create", "-f", &file.display().to_string()]).await?.fails_with(&["no space"])
     })
     .await?;
-    let refused = at(&cluster, &master, &["create", "namespace", "room"])
+    let refused = at(cluster, &master, &["create", "namespace", "room"])
         .await?
         .fails_with(&["quorate compact"])?;
     ensure!(!refused.contains("Try again"), "{refused}");
-    at(&cluster, &master, &["delete", "namespace", "large"]).await?.ok()?;
-    at(&cluster, &master, &["compact"]).await?.ok()?;
-    at(&cluster, &master, &["create", "namespace", "room"]).await?.ok().map(drop)
+    at(cluster, &master, &["delete", "namespace", "large"]).await?.ok()?;
+    at(cluster, &master, &["compact"]).await?.ok()?;
+    at(cluster, &master, &["create", "namespace", "room"]).await?.ok().map(drop)
 }
 
-async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_snapshot_makes_a_new_cluster(cluster: &TestCluster) -> Result<()> {
     for number in 0..50 {
-        put(&cluster, &format!("kept/{number:02}"), "before").await?;
+        put(cluster, &format!("kept/{number:02}"), "before").await?;
     }
     let file = cluster.dir().join("state.snapshot");
     let path = file.to_str().context("a path in UTF-8")?;
-    let saved = cluster.quorate(&["snapshot", "save", path]).await?.ok()?;
+    let saved = cluster.ok(&["snapshot", "save", path]).await?;
     ensure!(saved.starts_with("saved revision "), "{saved}");
-    put(&cluster, "kept/00", "after").await?;
+    put(cluster, "kept/00", "after").await?;
     cluster.quorate(&["snapshot", "save", path]).await?.fails_with(&["already exists"])?;
-    let verified = cluster.quorate(&["snapshot", "verify", path]).await?.ok()?;
+    let verified = cluster.ok(&["snapshot", "verify", path]).await?;
     ensure!(verified.starts_with("intact: revision "), "{verified}");
 
     let damaged = cluster.dir().join("damaged.snapshot");
@@ -442,12 +439,12 @@ async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()>
     let of = ["--name", "n1", "--cluster-id", "from-snapshot", "--initial-masters", &masters];
     let restore = |file| [&["snapshot", "restore", file], to.as_slice(), of.as_slice()].concat();
     cluster.quorate(&restore(damaged)).await?.fails_with(&[])?;
-    cluster.quorate(&restore(path)).await?.ok()?;
+    cluster.ok(&restore(path)).await?;
     cluster.quorate(&restore(path)).await?.fails_with(&["already belongs to a master"])?;
     let new = ("from-snapshot", masters.as_str());
-    let key = key_file(&cluster);
+    let key = key_file(cluster);
     let flags = ["--encryption-key-file", &key];
-    let mut n1 = Master::start(&cluster, ("n1", &place), new, &data, &flags)?;
+    let mut n1 = Master::start(cluster, ("n1", &place), new, &data, &flags)?;
     ensure!(n1.get("kept/00").await? == "before", "what was written after the snapshot");
     ensure!(n1.get("kept/49").await? == "before");
     etcdctl(&n1.url, &["put", "kept/00", "again"], None).await?.ok()?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use quorate_proto::v1;
 use quorate_testkit::{TestCluster, wait_for};
@@ -61,7 +62,7 @@ impl Inbox {
 }
 
 async fn a_dead_leader_and_a_lost_quorum_are_sent_although_a_receiver_hangs(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
     let working = TcpListener::bind("127.0.0.1:0").await?;
     let hanging = TcpListener::bind("127.0.0.1:0").await?;
@@ -73,11 +74,11 @@ async fn a_dead_leader_and_a_lost_quorum_are_sent_although_a_receiver_hangs(
     for (name, format, listener) in receivers {
         let url = format!("http://{}/{TOKEN}", listener.local_addr()?);
         let add = ["notify", "add", name, "--url", &url, "--format", format, "--after", "2s"];
-        cluster.quorate(&add).await?.ok()?;
+        cluster.ok(&add).await?;
     }
     let (inbox, mut tasks) = (Inbox::default(), JoinSet::new());
     tasks.spawn(inbox.clone().serve(working));
-    cluster.quorate(&["notify", "test", "hook"]).await?.ok()?;
+    cluster.ok(&["notify", "test", "hook"]).await?;
     inbox.wait("test", "").await?;
     inbox.wait("heartbeat", "").await?;
 
@@ -95,7 +96,7 @@ async fn a_dead_leader_and_a_lost_quorum_are_sent_although_a_receiver_hangs(
     cluster.start_again(&second)?;
     inbox.wait("resolved", "NoQuorum").await?;
     inbox.wait("resolved", "MasterDown").await?;
-    cluster.quorate(&["notify", "remove", "hangs"]).await?.ok()?;
+    cluster.ok(&["notify", "remove", "hangs"]).await?;
     inbox.wait("resolved", "NotificationFailing").await?;
 
     let history = cluster.client()?.health_history(v1::HistoryRequest::default()).await?;
@@ -104,7 +105,7 @@ async fn a_dead_leader_and_a_lost_quorum_are_sent_although_a_receiver_hangs(
         let found = ended.filter_map(|entry| entry.finding.as_ref()).find(|it| it.code == code);
         found.with_context(|| format!("no {code} in {history:?}"))?;
     }
-    let list = cluster.quorate(&["notify", "list"]).await?.ok()?;
+    let list = cluster.ok(&["notify", "list"]).await?;
     let messages = inbox.0.lock().await.clone();
     let shown = format!("{list} {refusal} {history:?} {messages:?}");
     ensure!(list.contains("pulse") && !shown.contains(TOKEN), "{shown}");

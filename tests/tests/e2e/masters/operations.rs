@@ -14,6 +14,8 @@ use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{Options, TestCluster};
 use serde_json::json;
 
+use crate::support::{ClusterExt as _, manifests};
+
 const CLAIM: &str = "data-db-0";
 const ENCRYPTED: &str =
     r#"jsonpath={.items[*].status.conditions[?(@.type=="TunnelEncrypted")].status}"#;
@@ -32,12 +34,11 @@ impl Rig {
     }
 
     async fn quorate(&self, command: &str) -> Result<String> {
-        self.cluster.quorate(&command.split(' ').collect::<Vec<_>>()).await?.ok()
+        self.cluster.ok(&command.split(' ').collect::<Vec<_>>()).await
     }
 
     async fn shell(&self, script: &str) -> Result<String> {
-        let exec =
-            async || self.cluster.quorate(&["exec", "db-0", "--", "sh", "-c", script]).await?.ok();
+        let exec = async || self.cluster.sh("db-0", script).await;
         self.cluster.wait("the pod runs a command", exec).await
     }
 
@@ -91,12 +92,12 @@ impl Rig {
             let exec = ["exec", "-n", "shop", "deployment/web", "--", "sh", "-c", "echo $VERSION"];
             let pods = self.quorate("get pods -n shop -o name").await?;
             ensure!(pods.lines().count() == 1, "pods are left: {pods}");
-            return Ok((self.cluster.quorate(&exec).await?.ok()?.trim().to_owned(), String::new()));
+            return Ok((self.cluster.ok(&exec).await?.trim().to_owned(), String::new()));
         }
         if type_.has_claims() {
             let names = self.quorate("get pods,pvc -o name").await?;
             ensure!(names.lines().count() == 2, "objects are left: {names}");
-            let claim = self.cluster.quorate(&["get", "pvc", CLAIM, "-o", "json"]).await?.json()?;
+            let claim = self.cluster.json(&["get", "pvc", CLAIM]).await?;
             let annotations = claim["metadata"]["annotations"].to_string();
             let marks = ["held-by", "dev/request", "dev/restore", "stage"];
             ensure!(!marks.iter().any(|mark| annotations.contains(mark)), "{annotations}");
@@ -213,14 +214,11 @@ async fn volumes() -> Result<()> {
     rig.cluster.build_web_image(WEB_IMAGE).await?;
     let container = json!({"name": "db", "image": WEB_IMAGE, "command": ["sleep", "9999"],
         "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
-    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
-        "selector": {"matchLabels": {"app": "db"}},
-        "template": {"metadata": {"labels": {"app": "db"}},
-            "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}},
-        "volumeClaimTemplates": [{"metadata": {"name": "data"},
-            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}],
-    }});
-    rig.cluster.apply(&set.to_string()).await?;
+    let claim =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let spec = json!({"volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]});
+    let set = manifests::workload("StatefulSet", "db", spec, json!({"containers": [container]}));
+    rig.cluster.apply(&set).await?;
     rig.quorate(&format!("volume configure {}", rig.dir.path().display())).await?;
     rig.shell("echo saved > /data/rows").await?;
     for type_ in [Type::BackUpVolume, Type::RestoreVolume, Type::UndoRestore, Type::MoveVolumes] {

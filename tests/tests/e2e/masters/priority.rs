@@ -1,9 +1,8 @@
 //! End-to-end test of leader priority.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Result, ensure};
 use quorate_testkit::TestCluster;
 
@@ -14,12 +13,8 @@ pub(super) fn cases() -> Vec<Case> {
     cases![small_master_sheds_leadership_and_clients]
 }
 
-async fn small_master_sheds_leadership_and_clients(cluster: Arc<TestCluster>) -> Result<()> {
-    let command = cluster.command_of(SMALL)?;
-    cluster.kill(SMALL).await?;
-    cluster
-        .remember_command(SMALL, command.iter().map(String::as_str).chain(["--leader-priority=0"]));
-    cluster.start_again(SMALL)?;
+async fn small_master_sheds_leadership_and_clients(cluster: &TestCluster) -> Result<()> {
+    cluster.restart_with(SMALL, &["--leader-priority=0"]).await?;
     let client = cluster
         .wait("a new client leaves the small master", async || {
             let client = cluster.client()?;

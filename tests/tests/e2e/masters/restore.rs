@@ -1,13 +1,12 @@
 //! End-to-end test of `quorate restore`: a running cluster is rolled back to a snapshot.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Result, ensure};
 use quorate_test_programs::Kubectl;
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::has;
 
 pub(super) fn cases() -> Vec<Case> {
@@ -65,50 +64,43 @@ async fn container(cluster: &TestCluster, name: &str) -> Result<Option<String>> 
     Ok(statuses.into_iter().find_map(|status| status.container_id))
 }
 
-async fn a_running_cluster_is_rolled_back(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    // The quorate CLI does not support custom resources.
-    let kubectl = Kubectl::newest(&cluster).await?;
+async fn a_running_cluster_is_rolled_back(cluster: &TestCluster) -> Result<()> {
+    let kubectl = Kubectl::newest(cluster).await?;
     let before = [deployment("stays"), deployment("returns"), secret("b2xk"), service("old")];
     cluster
         .apply(&(rolling("conf-1") + "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n"))
         .await?;
     kubectl.ok(&["create", "configmap", "prices", "-n", "shop"]).await?;
-    container(&cluster, "rolling").await?;
+    container(cluster, "rolling").await?;
     cluster.apply(&(before.concat() + CRD)).await?;
     cluster.wait("the CRD is served", async || kubectl.apply(ANT).await).await?;
-    let running = container(&cluster, "stays").await?;
-    container(&cluster, "returns").await?;
+    let running = container(cluster, "stays").await?;
+    container(cluster, "returns").await?;
     let file = cluster.dir().join("state.snapshot").display().to_string();
     has(&cluster.quorate(&["snapshot", "save", &file]).await?.stderr, &["encryption key"])?;
-    has(&cluster.quorate(&["snapshot", "verify", &file]).await?.ok()?, &["decryption checked"])?;
+    has(&cluster.ok(&["snapshot", "verify", &file]).await?, &["decryption checked"])?;
 
     for what in ["deployment/returns", "service/old", "crd/ants.example.test"] {
         kubectl.ok(&["delete", what]).await?;
     }
     cluster.apply(&[deployment("goes"), secret("bmV3"), service("new")].concat()).await?;
-    container(&cluster, "goes").await?;
-    let preview = cluster.quorate(&["restore", &file, "--dry-run"]).await?.ok()?;
+    container(cluster, "goes").await?;
+    let preview = cluster.ok(&["restore", &file, "--dry-run"]).await?;
     has(&preview, &["default/returns", "default/login", "default/goes", "nothing was changed"])?;
     ensure!(field(&kubectl, "secret/login", ".data.password").await? == "bmV3");
 
-    parts_are_restored_alone(&cluster, &kubectl, &file).await?;
-    let serving = roll_out_second_version(&cluster, &kubectl).await?;
-    has(&cluster.quorate(&["restore", &file]).await?.ok()?, &["the previous state is in"])?;
+    parts_are_restored_alone(cluster, &kubectl, &file).await?;
+    let serving = roll_out_second_version(cluster, &kubectl).await?;
+    has(&cluster.ok(&["restore", &file]).await?, &["the previous state is in"])?;
     ensure!(field(&kubectl, "secret/login", ".data.password").await? == "b2xk");
     ensure!(field(&kubectl, "service/old", ".spec.ports[0].nodePort").await? == "31977");
     let legs = async || field(&kubectl, "ants/one", ".spec.legs").await;
     ensure!(cluster.wait("the CRD is served again", legs).await? == "6");
     ensure!(cluster.apply(&service("new")).await.is_err(), "the NodePort is allocated twice");
-    container(&cluster, "returns").await?;
-    cluster
-        .wait("the newer pod is gone", async || {
-            ensure!(cluster.pods("app=goes").await?.is_empty());
-            Ok(())
-        })
-        .await?;
-    ensure!(running.is_some() && container(&cluster, "stays").await? == running);
-    the_newer_pod_serves_until_the_rollback_is_ready(&cluster, &kubectl, serving).await
+    container(cluster, "returns").await?;
+    cluster.wait_pods_ready("app=goes", 0).await?;
+    ensure!(running.is_some() && container(cluster, "stays").await? == running);
+    the_newer_pod_serves_until_the_rollback_is_ready(cluster, &kubectl, serving).await
 }
 
 async fn parts_are_restored_alone(
@@ -124,7 +116,7 @@ async fn parts_are_restored_alone(
         &["Only namespace shop"],
     )?;
     kubectl.ok(&["get", "configmap", "prices", "-n", "shop"]).await?;
-    cluster.quorate(&["restore", file, "deploy/returns"]).await?.ok()?;
+    cluster.ok(&["restore", file, "deploy/returns"]).await?;
     container(cluster, "returns").await?;
     ensure!(field(kubectl, "secret/login", ".data.password").await? == "bmV3");
     kubectl.ok(&["delete", "deployment/returns"]).await.map(drop)

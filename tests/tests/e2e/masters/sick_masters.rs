@@ -1,10 +1,10 @@
 //! End-to-end tests of masters that run but are not well: stalls and a wrong clock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_client::WriteOptions;
@@ -20,7 +20,7 @@ pub(super) fn cases() -> Vec<Case> {
     cases![a_wrong_clock_is_named_and_not_used, a_stall_raises_the_suspicion_timeout]
 }
 
-async fn a_wrong_clock_is_named_and_not_used(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_wrong_clock_is_named_and_not_used(cluster: &TestCluster) -> Result<()> {
     if !cluster.has_clock("m3") {
         println!("  skipped: the binary has no fault injection");
         return Ok(());
@@ -48,10 +48,9 @@ async fn a_wrong_clock_is_named_and_not_used(cluster: Arc<TestCluster>) -> Resul
     cluster.wait("the alarm ends", healthy).await
 }
 
-async fn a_stall_raises_the_suspicion_timeout(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_stall_raises_the_suspicion_timeout(cluster: &TestCluster) -> Result<()> {
     let has_learned = |name: &&str| {
-        let log = std::fs::read_to_string(cluster.dir().join(name).join("log")).unwrap_or_default();
-        log.contains("raised the leader suspicion timeout")
+        cluster.log(name).is_ok_and(|log| log.contains("raised the leader suspicion timeout"))
     };
     let stall = async || {
         let leader = cluster.leader().await?;

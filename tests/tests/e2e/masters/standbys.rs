@@ -1,9 +1,8 @@
 //! End-to-end tests of standbys and autopilot.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
 use serde_json::Value;
@@ -12,13 +11,6 @@ const VOTERS: [&str; 3] = ["m1", "m2", "m3"];
 
 pub(super) fn cases() -> Vec<Case> {
     cases![a_standby_only_borrows_a_vote_and_its_removal_is_reported]
-}
-
-async fn restart_with(cluster: &TestCluster, name: &str, flag: &str) -> Result<()> {
-    let command = cluster.command_of(name)?;
-    cluster.kill(name).await?;
-    cluster.remember_command(name, command.iter().map(String::as_str).chain([flag]));
-    cluster.start_again(name)
 }
 
 async fn wait_voters(cluster: &TestCluster, wanted: &[&str]) -> Result<()> {
@@ -34,7 +26,7 @@ async fn wait_voters(cluster: &TestCluster, wanted: &[&str]) -> Result<()> {
 
 /// The finding with this code, if there is a quorum.
 async fn finding(cluster: &TestCluster, code: &str) -> Result<Option<Value>> {
-    let status = cluster.quorate(&["status", "-o", "json"]).await?.json()?;
+    let status = cluster.json(&["status"]).await?;
     let findings = status["findings"].as_array().context("no findings")?;
     Ok(findings.iter().find(|it| it["code"] == code).cloned())
 }
@@ -49,31 +41,31 @@ async fn wait_finding(cluster: &TestCluster, code: &str, text: &str) -> Result<(
 }
 
 async fn a_standby_only_borrows_a_vote_and_its_removal_is_reported(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
     for name in VOTERS {
-        restart_with(&cluster, name, "--standby-swap-after=5s").await?;
+        cluster.restart_with(name, &["--standby-swap-after=5s"]).await?;
     }
-    wait_voters(&cluster, &VOTERS).await?;
+    wait_voters(cluster, &VOTERS).await?;
     let spare = cluster.add_master(cluster.new_slot()?, |_| Ok(())).await?;
     cluster.wait_voter(&spare).await?;
-    restart_with(&cluster, &spare, "--standby").await?;
-    wait_voters(&cluster, &VOTERS).await?;
+    cluster.restart_with(&spare, &["--standby"]).await?;
+    wait_voters(cluster, &VOTERS).await?;
 
     cluster.kill("m2").await?;
-    wait_voters(&cluster, &["m1", "m3", &spare]).await?;
-    wait_finding(&cluster, "MembershipChange", &format!("m2 takes the vote of {spare}")).await?;
+    wait_voters(cluster, &["m1", "m3", &spare]).await?;
+    wait_finding(cluster, "MembershipChange", &format!("m2 takes the vote of {spare}")).await?;
     cluster.start_again("m2")?;
-    wait_voters(&cluster, &VOTERS).await?;
+    wait_voters(cluster, &VOTERS).await?;
 
     cluster.kill(&spare).await?;
     for name in VOTERS {
-        restart_with(&cluster, name, "--autopilot-remove-after=5s").await?;
+        cluster.restart_with(name, &["--autopilot-remove-after=5s"]).await?;
     }
-    wait_finding(&cluster, "MasterRemoved", &format!("quorate members remove {spare}")).await?;
-    cluster.quorate(&["members", "remove", &spare]).await?.ok()?;
+    wait_finding(cluster, "MasterRemoved", &format!("quorate members remove {spare}")).await?;
+    cluster.ok(&["members", "remove", &spare]).await?;
     let is_accepted = async || {
-        ensure!(finding(&cluster, "MasterRemoved").await?.is_none(), "it is still reported");
+        ensure!(finding(cluster, "MasterRemoved").await?.is_none(), "it is still reported");
         Ok(())
     };
     cluster.wait("the smaller cluster is accepted", is_accepted).await?;

@@ -1,18 +1,18 @@
 //! End-to-end tests of the CLI's pod streams: they outlive a master, but not the CLI.
 
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
+use crate::support::manifests::shell;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::process::{Child, ChildStdout};
 use tokio::time::timeout;
 
 /// Less than the 30 s for which an agent keeps a stream without a link.
@@ -25,9 +25,7 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 fn spawn(cluster: &TestCluster, args: &[&str]) -> Result<(Child, Lines<BufReader<ChildStdout>>)> {
-    let mut command = Command::new(cluster.binary());
-    command.env("QUORATE_CLUSTER", cluster.dir()).args(args).kill_on_drop(true);
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut child = cluster.spawn(args, Stdio::piped())?;
     let stdout = child.stdout.take().context("no stdout")?;
     Ok((child, BufReader::new(stdout).lines()))
 }
@@ -46,17 +44,11 @@ async fn echo(
     Ok(())
 }
 
-async fn cli_logs_and_exec_outlive_a_master(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "echo", "labels": {"app": "echo"}},
-        "spec": {"terminationGracePeriodSeconds": 1,
-            "containers": [{"name": "main", "image": WEB_IMAGE, "command": ["sleep", "3600"]}]},
-    });
-    cluster.apply(&pod.to_string()).await?;
-    cluster.wait_pods_ready("app=echo", 1).await?;
-    let (_logs, logged) = spawn(&cluster, &["logs", "-f", "echo"])?;
-    let (mut exec, echoed) = spawn(&cluster, &["exec", "-i", "echo", "--", "sh", "-c", ECHO])?;
+async fn cli_logs_and_exec_outlive_a_master(cluster: &TestCluster) -> Result<()> {
+    let spec = json!({"containers": [shell("main", "exec sleep 3600")]});
+    cluster.start_pod("echo", "echo", spec).await?;
+    let (_logs, logged) = spawn(cluster, &["logs", "-f", "echo"])?;
+    let (mut exec, echoed) = spawn(cluster, &["exec", "-i", "echo", "--", "sh", "-c", ECHO])?;
     let mut outputs = [echoed, logged];
     echo(&mut exec, &mut outputs, "started").await?;
     // Each master in turn, since any may carry the streams.
@@ -76,7 +68,7 @@ async fn cli_logs_and_exec_outlive_a_master(cluster: Arc<TestCluster>) -> Result
     exec.kill().await?;
     cluster
         .wait_within("the end of the killed CLI's process", TIMEOUT, async || {
-            let processes = cluster.quorate(&["exec", "echo", "--", "ps"]).await?.ok()?;
+            let processes = cluster.ok(&["exec", "echo", "--", "ps"]).await?;
             ensure!(!processes.contains("while read"), "{processes}");
             Ok(())
         })

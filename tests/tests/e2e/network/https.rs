@@ -2,7 +2,6 @@
 //! Traefik addon.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
@@ -14,6 +13,7 @@ use quorate_testkit::process::has;
 use serde_json::{Value, json};
 
 use super::ingress::{expect, install, rollout, rule};
+use crate::support::ClusterExt as _;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -31,8 +31,8 @@ const ISSUE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Starts a new CA that resolves `NAME.test` to the nodes, and removes what earlier cases have left.
 async fn start(cluster: &TestCluster, name: &str, lifetime: Duration) -> Result<Pebble> {
     install(cluster).await?;
-    cluster.quorate(&["acme", "disable"]).await?.ok()?;
-    cluster.quorate(&["delete", "ingress", "--all"]).await?.ok()?;
+    cluster.ok(&["acme", "disable"]).await?;
+    cluster.ok(&["delete", "ingress", "--all"]).await?;
     let host = cluster.host("m1")?;
     let pebble = Pebble::start(cluster.dir(), Some(host), host.address(), lifetime).await?;
     pebble.add_host(&format!("{name}.test"), &nodes(cluster)?).await?;
@@ -51,7 +51,7 @@ async fn enable(cluster: &TestCluster, pebble: &Pebble) -> Result<()> {
     let key_file = cluster.dir().join("eab.key").display().to_string();
     std::fs::write(&key_file, Pebble::EAB_KEY)?;
     args.extend(["--eab-key-id", Pebble::EAB_KEY_ID, "--eab-key-file", key_file.as_str()]);
-    cluster.quorate(&args).await?.ok().map(drop)
+    cluster.ok(&args).await.map(drop)
 }
 
 /// Applies an annotated Ingress for `NAME.test` with the Secret `NAME`. Returns the warnings.
@@ -75,7 +75,7 @@ async fn request_hosts(cluster: &TestCluster, name: &str, hosts: &[&str]) -> Res
 /// Waits until `acme status` has a row for the Ingress that `accept` accepts.
 async fn row(cluster: &TestCluster, name: &str, accept: impl Fn(&Value) -> bool) -> Result<Value> {
     let check = async || {
-        let report = cluster.quorate(&["acme", "status", "-o", "json"]).await?.json()?;
+        let report = cluster.json(&["acme", "status"]).await?;
         let mut rows = report["certificates"].as_array().into_iter().flatten();
         let found = rows.find(|row| row["ingress"] == name && accept(row));
         found.cloned().with_context(|| report.to_string())
@@ -93,10 +93,10 @@ async fn served(cluster: &TestCluster, pebble: &Pebble, name: &str) -> Result<Va
     Ok(ready)
 }
 
-async fn acme_issues_and_renews_a_certificate(cluster: Arc<TestCluster>) -> Result<()> {
-    let pebble = start(&cluster, "shop", Duration::from_secs(30)).await?;
-    has(&request(&cluster, "shop").await?, &["Warning", "quorate acme enable"])?;
-    row(&cluster, "shop", |row| row["state"] == "Failed").await?;
+async fn acme_issues_and_renews_a_certificate(cluster: &TestCluster) -> Result<()> {
+    let pebble = start(cluster, "shop", Duration::from_secs(30)).await?;
+    has(&request(cluster, "shop").await?, &["Warning", "quorate acme enable"])?;
+    row(cluster, "shop", |row| row["state"] == "Failed").await?;
     let directory = pebble.directory();
     let unaccepted = ["acme", "enable", "--directory", directory.as_str()];
     cluster.quorate(&unaccepted).await?.fails_with(&["--accept-terms"])?;
@@ -106,87 +106,86 @@ async fn acme_issues_and_renews_a_certificate(cluster: Arc<TestCluster>) -> Resu
     let unbound = [untrusted.as_slice(), &["--ca-file", pebble.ca_file()]].concat();
     cluster.quorate(&unbound).await?.fails_with(&["--eab-key-id"])?;
 
-    enable(&cluster, &pebble).await?;
-    served(&cluster, &pebble, "shop").await?;
+    enable(cluster, &pebble).await?;
+    served(cluster, &pebble, "shop").await?;
     // A name without DNS holds up neither a new name nor the renewal.
-    pebble.add_host("new.shop.test", &nodes(&cluster)?).await?;
-    request_hosts(&cluster, "shop", &["shop.test", "new.shop.test", "www.shop.test"]).await?;
+    pebble.add_host("new.shop.test", &nodes(cluster)?).await?;
+    request_hosts(cluster, "shop", &["shop.test", "new.shop.test", "www.shop.test"]).await?;
     let end = |row: &Value| {
         let (cause, end) = row["message"].as_str()?.split_once("covers 2 of 3 hosts until ")?;
         cause.contains("failed to validate www.shop.test").then(|| end.to_owned())
     };
-    let first = end(&row(&cluster, "shop", |row| end(row).is_some()).await?);
-    row(&cluster, "shop", |row| end(row) > first).await?;
-    request(&cluster, "shop").await?;
-    served(&cluster, &pebble, "shop").await?;
+    let first = end(&row(cluster, "shop", |row| end(row).is_some()).await?);
+    row(cluster, "shop", |row| end(row) > first).await?;
+    request(cluster, "shop").await?;
+    served(cluster, &pebble, "shop").await?;
 
-    cluster.quorate(&["acme", "disable"]).await?.ok()?;
+    cluster.ok(&["acme", "disable"]).await?;
     let cleaned = async || {
         let args = ["get", "ingress,service", "-n", "kube-system", "-o", "name"];
-        let left = cluster.quorate(&args).await?.ok()?;
+        let left = cluster.ok(&args).await?;
         ensure!(!left.contains("acme"), "{left}");
         Ok(())
     };
     cluster.wait("the solver's objects are gone", cleaned).await
 }
 
-async fn acme_backs_off_from_a_wrong_dns_name(cluster: Arc<TestCluster>) -> Result<()> {
-    let pebble = start(&cluster, "good", HOUR).await?;
-    enable(&cluster, &pebble).await?;
-    request(&cluster, "typo").await?;
-    let failed = row(&cluster, "typo", |row| row["state"] == "Failed").await?;
+async fn acme_backs_off_from_a_wrong_dns_name(cluster: &TestCluster) -> Result<()> {
+    let pebble = start(cluster, "good", HOUR).await?;
+    enable(cluster, &pebble).await?;
+    request(cluster, "typo").await?;
+    let failed = row(cluster, "typo", |row| row["state"] == "Failed").await?;
     has(&failed.to_string(), &["failed to validate typo.test", "DNS", "next attempt"])?;
-    has(&cluster.quorate(&["status"]).await?.ok()?, &["default/typo gets no certificate"])?;
-    let event = async || has(&cluster.quorate(&["events"]).await?.ok()?, &["CertificateFailed"]);
-    cluster.wait("the Ingress has an event", event).await?;
+    cluster.wait_prints(&["status"], &["default/typo gets no certificate"]).await?;
+    cluster.wait_prints(&["events"], &["CertificateFailed"]).await?;
 
     for _ in 0..3 {
-        cluster.quorate(&["delete", "ingress", "typo"]).await?.ok()?;
-        request(&cluster, "typo").await?;
-        row(&cluster, "typo", |row| row["state"] == "Failed").await?;
+        cluster.ok(&["delete", "ingress", "typo"]).await?;
+        request(cluster, "typo").await?;
+        row(cluster, "typo", |row| row["state"] == "Failed").await?;
     }
     // The first backoff may have passed on a busy machine.
     ensure!(pebble.orders() <= 2, "{}", pebble.log());
-    request(&cluster, "good").await?;
-    served(&cluster, &pebble, "good").await?;
+    request(cluster, "good").await?;
+    served(cluster, &pebble, "good").await?;
 
-    pebble.add_host("typo.test", &nodes(&cluster)?).await?;
-    cluster.quorate(&["acme", "retry"]).await?.ok()?;
-    served(&cluster, &pebble, "typo").await.map(drop)
+    pebble.add_host("typo.test", &nodes(cluster)?).await?;
+    cluster.ok(&["acme", "retry"]).await?;
+    served(cluster, &pebble, "typo").await.map(drop)
 }
 
-async fn acme_continues_an_order_after_a_failover(cluster: Arc<TestCluster>) -> Result<()> {
-    let pebble = start(&cluster, "failover", HOUR).await?;
-    enable(&cluster, &pebble).await?;
+async fn acme_continues_an_order_after_a_failover(cluster: &TestCluster) -> Result<()> {
+    let pebble = start(cluster, "failover", HOUR).await?;
+    enable(cluster, &pebble).await?;
     // The order stays open while its Secret cannot be created.
     let quota = json!({
         "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "no-secrets"},
         "spec": {"hard": {"secrets": "0"}},
     });
     cluster.apply(&quota.to_string()).await?;
-    request(&cluster, "failover").await?;
-    row(&cluster, "failover", |row| row.to_string().contains("exceeded quota")).await?;
+    request(cluster, "failover").await?;
+    row(cluster, "failover", |row| row.to_string().contains("exceeded quota")).await?;
     let (leader, orders) = (cluster.leader().await?, pebble.orders());
     cluster.kill(&leader).await?;
     cluster.wait_leader(&leader).await?;
-    cluster.quorate(&["delete", "resourcequota", "no-secrets"]).await?.ok()?;
+    cluster.ok(&["delete", "resourcequota", "no-secrets"]).await?;
 
-    served(&cluster, &pebble, "failover").await?;
+    served(cluster, &pebble, "failover").await?;
     ensure!(orders > 0 && pebble.orders() == orders, "{}", pebble.log());
     cluster.heal().await
 }
 
-async fn acme_follows_a_redirect_to_https(cluster: Arc<TestCluster>) -> Result<()> {
-    let pebble = start(&cluster, "redirect", HOUR).await?;
+async fn acme_follows_a_redirect_to_https(cluster: &TestCluster) -> Result<()> {
+    let pebble = start(cluster, "redirect", HOUR).await?;
     let redirect = "--entryPoints.web.http.redirections.entryPoint.to=:443\n        - --ping=true";
     cluster.apply(&traefik::manifest().replace("--ping=true", redirect)).await?;
     // It keeps that argument and the image.
-    cluster.quorate(&["addon", "install", "traefik"]).await?.ok()?;
-    rollout(&cluster, "status").await?;
-    enable(&cluster, &pebble).await?;
-    request(&cluster, "redirect").await?;
-    served(&cluster, &pebble, "redirect").await?;
+    cluster.ok(&["addon", "install", "traefik"]).await?;
+    rollout(cluster, "status").await?;
+    enable(cluster, &pebble).await?;
+    request(cluster, "redirect").await?;
+    served(cluster, &pebble, "redirect").await?;
     let node = *cluster.node_addresses(80)?.first().context("no node")?;
     let url = "http://redirect.test/.well-known/acme-challenge/token";
-    expect(&cluster, node, url, &["-i"], "https://redirect.test/.well-known").await
+    expect(cluster, node, url, &["-i"], "https://redirect.test/.well-known").await
 }

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
+use crate::support::manifests::{self, shell};
 use anyhow::{Context as _, Result, ensure};
 use quorate_test_programs::{Kubectl, traefik};
-use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::load::Load;
 use quorate_testkit::process::{has, run};
 use quorate_testkit::{TestCluster, http};
@@ -27,11 +27,11 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 /// Last on its cluster, because it replaces every credential.
-pub(super) async fn traefik_follows_a_ca_rotation(cluster: Arc<TestCluster>) -> Result<()> {
-    install(&cluster).await?;
-    has(&cluster.quorate(&["ca", "rotate"]).await?.ok()?, &["the Traefik addon restarts"])?;
-    rollout(&cluster, "status").await?;
-    let finished = cluster.quorate(&["ca", "finish"]).await?.ok()?;
+pub(super) async fn traefik_follows_a_ca_rotation(cluster: &TestCluster) -> Result<()> {
+    install(cluster).await?;
+    has(&cluster.ok(&["ca", "rotate"]).await?, &["the Traefik addon restarts"])?;
+    rollout(cluster, "status").await?;
+    let finished = cluster.ok(&["ca", "finish"]).await?;
     ensure!(!finished.contains("Traefik"), "it restarted twice: {finished}");
     // Traefik's connections outlast the old CA, until their master restarts.
     for master in ["m1", "m2", "m3"] {
@@ -41,7 +41,7 @@ pub(super) async fn traefik_follows_a_ca_rotation(cluster: Arc<TestCluster>) -> 
     }
     cluster.apply(&ingress("later", json!({"rules": [rule("later.test", &[("/", "a")])]}))).await?;
     for node in cluster.node_addresses(443)? {
-        expect(&cluster, node, "https://later.test/", &["--insecure"], "pod=a").await?;
+        expect(cluster, node, "https://later.test/", &["--insecure"], "pod=a").await?;
     }
     Ok(())
 }
@@ -53,30 +53,22 @@ const SERVER: &str = "mkdir -p /srv/shop && cd /srv && for file in index.html sh
 /// Installs the addon and the Services `a` and `b`, unless an earlier case has.
 pub(super) async fn install(cluster: &TestCluster) -> Result<()> {
     if cluster.quorate(&["get", "ingressclass", "traefik"]).await?.ok().is_err() {
-        cluster.build_web_image(WEB_IMAGE).await?;
         traefik::build_image(&[cluster.host("n1")?.daemon(), cluster.host("n2")?.daemon()]).await?;
         let image = traefik::image()?;
-        cluster.quorate(&["addon", "install", "traefik", "--image", &image]).await?.ok()?;
+        cluster.ok(&["addon", "install", "traefik", "--image", &image]).await?;
     }
     for (name, node) in [("a", "n1"), ("b", "n2")] {
-        let container =
-            json!({"name": "c", "image": WEB_IMAGE, "command": ["/bin/sh", "-c", SERVER]});
-        let pod = json!({
-            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"pod": name}},
-            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0, "containers": [container]},
-        });
-        let service = json!({
-            "apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
-            "spec": {"selector": {"pod": name}, "ports": [{"port": 80, "targetPort": 8080}]},
-        });
-        cluster.apply(&format!("---\n{pod}\n---\n{service}\n")).await?;
+        let spec = json!({"nodeName": node, "containers": [shell("c", SERVER)]});
+        cluster.apply(&manifests::pod(name, "site", spec)).await?;
+        let spec = json!({"selector": {"pod": name}, "ports": [{"port": 80, "targetPort": 8080}]});
+        cluster.apply(&manifests::service(name, spec)).await?;
     }
     rollout(cluster, "status").await
 }
 
 pub(super) async fn rollout(cluster: &TestCluster, verb: &str) -> Result<()> {
     // Its name in release 0.3 stands for the DaemonSet.
-    cluster.quorate(&["rollout", verb, "deployment/traefik", "-n", "traefik"]).await?.ok()?;
+    cluster.ok(&["rollout", verb, "deployment/traefik", "-n", "traefik"]).await?;
     Ok(())
 }
 
@@ -110,10 +102,10 @@ pub(super) async fn expect(
     cluster.wait(&format!("{url} at {node} returns {part}"), check).await
 }
 
-async fn an_ingress_of_an_unknown_class_gets_a_warning(cluster: Arc<TestCluster>) -> Result<()> {
+async fn an_ingress_of_an_unknown_class_gets_a_warning(cluster: &TestCluster) -> Result<()> {
     let server = cluster.file()?.masters.first().context("no master")?.url.clone();
-    let kubeconfig = cluster.quorate(&["kubeconfig", "--server", &server]).await?.ok()?;
-    let kubectl = Kubectl::newest(&cluster).await?.with_kubeconfig(&kubeconfig)?;
+    let kubeconfig = cluster.ok(&["kubeconfig", "--server", &server]).await?;
+    let kubectl = Kubectl::newest(cluster).await?.with_kubeconfig(&kubeconfig)?;
     let args = ["create", "ingress", "lost", "--class=missing", "--rule=lost.test/=a:80"];
     let output = kubectl.run(&args).await?;
     has(&output.stderr, &["Warning: spec.ingressClassName", "\"missing\" does not exist"])?;
@@ -121,8 +113,8 @@ async fn an_ingress_of_an_unknown_class_gets_a_warning(cluster: Arc<TestCluster>
     Ok(())
 }
 
-async fn requests_are_routed_by_host_and_path(cluster: Arc<TestCluster>) -> Result<()> {
-    install(&cluster).await?;
+async fn requests_are_routed_by_host_and_path(cluster: &TestCluster) -> Result<()> {
+    install(cluster).await?;
     let rules = [rule("one.test", &[("/", "a"), ("/shop", "b")]), rule("two.test", &[("/", "b")])];
     cluster.apply(&ingress("routes", json!({"rules": rules}))).await?;
     for node in cluster.node_addresses(80)? {
@@ -133,14 +125,14 @@ async fn requests_are_routed_by_host_and_path(cluster: Arc<TestCluster>) -> Resu
             ("http://two.test/", "pod=b"),
             ("http://three.test/", "404 page not found"),
         ] {
-            expect(&cluster, node, url, &[], part).await?;
+            expect(cluster, node, url, &[], part).await?;
         }
     }
     Ok(())
 }
 
-async fn tls_uses_the_certificate_of_a_secret(cluster: Arc<TestCluster>) -> Result<()> {
-    install(&cluster).await?;
+async fn tls_uses_the_certificate_of_a_secret(cluster: &TestCluster) -> Result<()> {
+    install(cluster).await?;
     let identity = rcgen::generate_simple_self_signed(["secure.test".to_owned()])?;
     let (certificate, key) = (identity.cert.pem(), identity.signing_key.serialize_pem());
     let secret = json!({
@@ -156,26 +148,25 @@ async fn tls_uses_the_certificate_of_a_secret(cluster: Arc<TestCluster>) -> Resu
     let trusted = cluster.dir().join("secure.crt").display().to_string();
     std::fs::write(&trusted, certificate)?;
     for node in cluster.node_addresses(443)? {
-        expect(&cluster, node, "https://secure.test/", &["--cacert", &trusted], "pod=b").await?;
+        expect(cluster, node, "https://secure.test/", &["--cacert", &trusted], "pod=b").await?;
     }
     for node in cluster.node_addresses(80)? {
-        expect(&cluster, node, "http://secure.test/x", &["-i"], "https://secure.test/x").await?;
-        expect(&cluster, node, "http://plain.test/", &[], "pod=a").await?;
+        expect(cluster, node, "http://secure.test/x", &["-i"], "https://secure.test/x").await?;
+        expect(cluster, node, "http://plain.test/", &[], "pod=a").await?;
     }
     Ok(())
 }
 
 async fn an_ingress_gets_the_default_class_and_the_nodes_addresses(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    install(&cluster).await?;
+    install(cluster).await?;
     let spec = json!({"rules": [rule("status.test", &[("/", "a")])]});
     cluster.apply(&ingress("published", spec)).await?;
     let nodes: BTreeSet<String> =
         cluster.node_addresses(80)?.iter().map(|node| node.ip().to_string()).collect();
     let published = async || {
-        let found =
-            cluster.quorate(&["get", "ingress", "published", "-o", "json"]).await?.json()?;
+        let found = cluster.json(&["get", "ingress", "published"]).await?;
         ensure!(found["spec"]["ingressClassName"] == "traefik", "{found}");
         let points = found["status"]["loadBalancer"]["ingress"].as_array().context("no address")?;
         let ips: BTreeSet<String> =
@@ -186,8 +177,8 @@ async fn an_ingress_gets_the_default_class_and_the_nodes_addresses(
     cluster.wait("the Ingress has the nodes' addresses", published).await
 }
 
-async fn a_rollout_of_traefik_drops_no_request(cluster: Arc<TestCluster>) -> Result<()> {
-    install(&cluster).await?;
+async fn a_rollout_of_traefik_drops_no_request(cluster: &TestCluster) -> Result<()> {
+    install(cluster).await?;
     cluster.apply(&ingress("any-host", json!({"rules": [rule("", &[("/shop", "a")])]}))).await?;
     let nodes = cluster.node_addresses(80)?;
     // Many requests, so that both replicas have loaded the Ingress.
@@ -198,13 +189,12 @@ async fn a_rollout_of_traefik_drops_no_request(cluster: Arc<TestCluster>) -> Res
         Ok(())
     };
     cluster.wait("every replica serves the Ingress", served).await?;
-    let pods =
-        async || cluster.quorate(&["get", "pods", "-n", "traefik", "-o", "name"]).await?.ok();
+    let pods = async || cluster.ok(&["get", "pods", "-n", "traefik", "-o", "name"]).await;
     let old = pods().await?;
 
     let load = Load::start(nodes, "/shop/cart", "pod=a", 1, Duration::from_millis(20));
-    rollout(&cluster, "restart").await?;
-    rollout(&cluster, "status").await?;
+    rollout(cluster, "restart").await?;
+    rollout(cluster, "status").await?;
     let replaced = async || {
         let now = pods().await?;
         ensure!(old.lines().all(|pod| !now.contains(pod)), "{now}");

@@ -3,15 +3,15 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
+use crate::support::manifests::{self, shell};
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Service;
 use quorate_objects::load_balancer::{announcer, floating_address};
-use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{TestCluster, http};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -31,7 +31,7 @@ pub(super) fn cases() -> Vec<Case> {
 const PORT: u16 = 9000;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-type Stream = BufReader<TcpStream>;
+pub(super) type Stream = BufReader<TcpStream>;
 
 /// An unused address of the hosts' LAN.
 fn lan_address(cluster: &TestCluster, last: u8) -> Result<Ipv4Addr> {
@@ -51,24 +51,16 @@ async fn set_pool(cluster: &TestCluster, addresses: &str) -> Result<()> {
 async fn prepare(cluster: &TestCluster) -> Result<()> {
     set_pool(cluster, &format!("{}-{}", lan_address(cluster, 200)?, lan_address(cluster, 203)?))
         .await?;
-    cluster.build_web_image(WEB_IMAGE).await?;
-    let command = ["/bin/sh", "-c", "exec busybox nc -ll -p 9000 -e busybox cat"];
+    let echo = shell("c", "exec busybox nc -ll -p 9000 -e busybox cat");
     for node in ["n1", "n2"] {
-        let pod = json!({
-            "apiVersion": "v1", "kind": "Pod",
-            "metadata": {"name": format!("echo-{node}"), "labels": {"app": "echo", "node": node}},
-            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0,
-                "tolerations": [{"operator": "Exists"}],
-                "containers": [{"name": "c", "image": WEB_IMAGE, "command": command}]},
-        });
-        cluster.apply(&pod.to_string()).await?;
+        let spec = json!({"nodeName": node, "tolerations": [{"operator": "Exists"}], "containers": [echo]});
+        cluster.apply(&manifests::pod(&format!("echo-{node}"), "echo", spec)).await?;
     }
     cluster.wait_pods_ready("app=echo", 2).await.map(drop)
 }
 
 async fn get(cluster: &TestCluster, name: &str) -> Result<Service> {
-    let service = cluster.quorate(&["get", "service", name, "-o", "json"]).await?.ok()?;
-    Ok(serde_json::from_str(&service)?)
+    Ok(serde_json::from_value(cluster.json(&["get", "service", name]).await?)?)
 }
 
 /// Applies a load balancer, and returns its address and announcing node once it answers.
@@ -79,9 +71,7 @@ async fn load_balancer(
 ) -> Result<(SocketAddr, String)> {
     spec["type"] = json!("LoadBalancer");
     spec["ports"] = json!([{"port": PORT}]);
-    let service =
-        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
-    cluster.apply(&service.to_string()).await?;
+    cluster.apply(&manifests::service(name, spec)).await?;
     let answers = async || {
         let service = get(cluster, name).await?;
         let ip = floating_address(&service).with_context(|| format!("{:?}", service.status))?;
@@ -99,7 +89,7 @@ async fn connect(address: SocketAddr) -> Result<Stream> {
     Ok(stream)
 }
 
-async fn echo(stream: &mut Stream) -> Result<()> {
+pub(super) async fn echo(stream: &mut Stream) -> Result<()> {
     let mut line = String::new();
     stream.write_all(b"hello\n").await?;
     timeout(TIMEOUT * 5, stream.read_line(&mut line)).await??;
@@ -121,11 +111,11 @@ async fn lifetime(cluster: &TestCluster, node: &str, address: SocketAddr) -> Res
 }
 
 async fn an_address_from_the_pool_serves_only_the_services_ports(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    prepare(&cluster).await?;
+    prepare(cluster).await?;
     let (address, node) =
-        load_balancer(&cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
+        load_balancer(cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
 
     let host = cluster.host(&node)?;
     let mut program = host.command("busybox");
@@ -138,9 +128,9 @@ async fn an_address_from_the_pool_serves_only_the_services_ports(
     let exposed = connect(SocketAddr::new(address.ip(), 2222)).await.is_ok();
     ensure!(!exposed, "the floating address exposes the host's program");
 
-    set_pool(&cluster, "nonsense").await?;
+    set_pool(cluster, "nonsense").await?;
     let reported = async || {
-        let status = format!("{:?}", get(&cluster, "echo").await?.status);
+        let status = format!("{:?}", get(cluster, "echo").await?.status);
         ensure!(status.contains("InvalidPool"), "{status}");
         Ok(())
     };
@@ -149,14 +139,14 @@ async fn an_address_from_the_pool_serves_only_the_services_ports(
 }
 
 async fn a_local_service_is_announced_and_healthy_where_its_endpoint_is(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    prepare(&cluster).await?;
-    let ip = lan_address(&cluster, 203)?;
-    let spec = json!({"selector": {"node": "n2"}, "externalTrafficPolicy": "Local", "loadBalancerIP": ip.to_string()});
-    let (address, node) = load_balancer(&cluster, "local", spec).await?;
+    prepare(cluster).await?;
+    let ip = lan_address(cluster, 203)?;
+    let spec = json!({"selector": {"pod": "echo-n2"}, "externalTrafficPolicy": "Local", "loadBalancerIP": ip.to_string()});
+    let (address, node) = load_balancer(cluster, "local", spec).await?;
     ensure!(address.ip() == ip && node == "n2", "{address} on {node}");
-    let port = get(&cluster, "local").await?.spec.and_then(|spec| spec.health_check_node_port);
+    let port = get(cluster, "local").await?.spec.and_then(|spec| spec.health_check_node_port);
     let nodes = cluster.node_addresses(u16::try_from(port.context("no healthCheckNodePort")?)?)?;
     let checked = async || {
         let healthy = http::get(nodes[1], "/healthz", TIMEOUT).await?;
@@ -169,11 +159,11 @@ async fn a_local_service_is_announced_and_healthy_where_its_endpoint_is(
 }
 
 async fn an_address_stays_when_masters_die_and_its_agent_restarts(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    prepare(&cluster).await?;
+    prepare(cluster).await?;
     let (address, node) =
-        load_balancer(&cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
+        load_balancer(cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
     let mut stream = connect(address).await?;
     let first = cluster.leader().await?;
     cluster.kill(&first).await?;
@@ -184,10 +174,10 @@ async fn an_address_stays_when_masters_die_and_its_agent_restarts(
     cluster.kill(&second).await?;
     cluster.kill(&node).await?;
     echo(&mut stream).await.context("without the agent")?;
-    let mut before = lifetime(&cluster, &node, address).await?;
+    let mut before = lifetime(cluster, &node, address).await?;
     cluster.start_again(&node)?;
     let renewed = async || {
-        let now = lifetime(&cluster, &node, address).await?;
+        let now = lifetime(cluster, &node, address).await?;
         ensure!(std::mem::replace(&mut before, now) < now, "{now:?} s are left");
         Ok(())
     };
@@ -197,16 +187,16 @@ async fn an_address_stays_when_masters_die_and_its_agent_restarts(
     }
     cluster.wait_ready().await?;
     ensure!(
-        announcer(&get(&cluster, "echo").await?) == Some(node.as_str()),
+        announcer(&get(cluster, "echo").await?) == Some(node.as_str()),
         "the address has moved"
     );
     echo(&mut stream).await.context("after the restarts")
 }
 
-async fn an_address_moves_when_its_node_is_cut_off(cluster: Arc<TestCluster>) -> Result<()> {
-    prepare(&cluster).await?;
+async fn an_address_moves_when_its_node_is_cut_off(cluster: &TestCluster) -> Result<()> {
+    prepare(cluster).await?;
     let (address, node) =
-        load_balancer(&cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
+        load_balancer(cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
     let mut stream = connect(address).await?;
     cluster.host(&node)?.unplug().await?;
     cluster.wait("the address answers again", async || connect(address).await).await?;
@@ -215,39 +205,32 @@ async fn an_address_moves_when_its_node_is_cut_off(cluster: Arc<TestCluster>) ->
     ensure!(kind == Some(ErrorKind::ConnectionReset), "{error:#}");
     cluster.host(&node)?.plug().await?;
     let released = async || {
-        ensure!(lifetime(&cluster, &node, address).await?.is_none(), "{node} still has it");
+        ensure!(lifetime(cluster, &node, address).await?.is_none(), "{node} still has it");
         Ok(())
     };
     cluster.wait("the old node releases the address", released).await?;
     ensure!(
-        announcer(&get(&cluster, "echo").await?) != Some(node.as_str()),
+        announcer(&get(cluster, "echo").await?) != Some(node.as_str()),
         "the address has moved back"
     );
     connect(address).await.map(drop)
 }
 
-async fn a_holder_without_masters_yields_to_a_newer_one(cluster: Arc<TestCluster>) -> Result<()> {
-    prepare(&cluster).await?;
+async fn a_holder_without_masters_yields_to_a_newer_one(cluster: &TestCluster) -> Result<()> {
+    prepare(cluster).await?;
     let (address, node) =
-        load_balancer(&cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
+        load_balancer(cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
     // The masters are at the gateway's address, as is this client.
     let masters = cluster.hosts().context("no hosts")?.gateway();
     let rule = format!("OUTPUT -d {masters} -p tcp ! --sport {PORT} -j DROP");
-    iptables(&cluster, &node, &format!("-I {rule}")).await?;
+    cluster.on_host(&node, &format!("iptables -w 5 -I {rule}")).await?;
     let yields = async || {
-        ensure!(lifetime(&cluster, &node, address).await?.is_none(), "{node} still has it");
+        ensure!(lifetime(cluster, &node, address).await?.is_none(), "{node} still has it");
         connect(address).await
     };
     let yielded = cluster.wait("only the new holder has the address", yields).await;
-    iptables(&cluster, &node, &format!("-D {rule}")).await?;
+    cluster.on_host(&node, &format!("iptables -w 5 -D {rule}")).await?;
     let mut stream = yielded?;
     cluster.wait_ready().await?;
     echo(&mut stream).await.context("after the partition")
-}
-
-async fn iptables(cluster: &TestCluster, node: &str, arguments: &str) -> Result<()> {
-    let mut command = cluster.host(node)?.command("iptables");
-    let output = command.args(["-w", "5"]).args(arguments.split(' ')).output().await?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(())
 }

@@ -2,16 +2,15 @@
 //! with their own network namespace and Docker daemon.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::manifests::{self, shell};
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::signal::Signal;
 use quorate_objects::node::is_ready;
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::links::Rule;
 use serde_json::json;
 
@@ -29,13 +28,12 @@ async fn deploy(cluster: &TestCluster) -> Result<()> {
     if cluster.pods("app=web").await?.len() == NODES.len() {
         return Ok(());
     }
-    cluster.build_web_image(WEB_IMAGE).await?;
     let prefer_ready = json!({"quorate.dev/dns-prefer-ready": "true"});
     let web = json!({"app": "web"});
     for (metadata, mut spec) in [
         (json!({"name": "web"}), json!({"selector": web})),
         (json!({"name": "headless"}), json!({"selector": web, "clusterIP": "None"})),
-        (json!({"name": "single"}), json!({"selector": {"node": "n3"}, "clusterIP": "None"})),
+        (json!({"name": "single"}), json!({"selector": {"pod": "web-n3"}, "clusterIP": "None"})),
         (
             json!({"name": "compose", "annotations": prefer_ready}),
             json!({"selector": web, "clusterIP": "None", "publishNotReadyAddresses": true}),
@@ -48,15 +46,9 @@ async fn deploy(cluster: &TestCluster) -> Result<()> {
     }
     for node in NODES {
         let script = format!("echo {node} >/node && exec busybox httpd -f -p 8080 -h /");
-        let pod = json!({
-            "apiVersion": "v1", "kind": "Pod",
-            "metadata": {"name": format!("web-{node}"), "labels": {"app": "web", "node": node}},
-            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0,
-                "tolerations": [{"operator": "Exists"}],
-                "containers": [
-                    {"name": "httpd", "image": WEB_IMAGE, "command": ["/bin/sh", "-c", script]}]},
-        });
-        cluster.apply(&pod.to_string()).await?;
+        let spec = json!({"nodeName": node, "tolerations": [{"operator": "Exists"}],
+            "containers": [shell("httpd", &script)]});
+        cluster.apply(&manifests::pod(&format!("web-{node}"), "web", spec)).await?;
     }
     cluster.wait_pods_ready("app=web", NODES.len()).await.map(drop)
 }
@@ -65,7 +57,7 @@ async fn deploy(cluster: &TestCluster) -> Result<()> {
 async fn in_pod(cluster: &TestCluster, script: &str) -> Result<String> {
     let containers = cluster.containers_of("n1").await?;
     let server = containers.iter().find(|one| one.name.contains("httpd")).context("no server")?;
-    let args = ["exec", server.id.as_str(), "/bin/sh", "-c", script].map(str::to_owned);
+    let args = ["exec", server.id.as_str(), "/bin/sh", "-c", script];
     cluster.host("n1")?.daemon().run(&args).await
 }
 
@@ -85,11 +77,11 @@ async fn served_by(cluster: &TestCluster, nodes: &[&str]) -> Result<()> {
 }
 
 async fn traffic_leaves_a_dead_machine_but_not_a_stopped_agent(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    Box::pin(deploy(&cluster)).await?;
-    let all = async || Box::pin(served_by(&cluster, &NODES)).await;
-    let survivors = async || Box::pin(served_by(&cluster, &NODES[..2])).await;
+    Box::pin(deploy(cluster)).await?;
+    let all = async || Box::pin(served_by(cluster, &NODES)).await;
+    let survivors = async || Box::pin(served_by(cluster, &NODES[..2])).await;
     cluster.wait("all nodes serve", all).await?;
 
     // The agents keep their session with the leader, which can commit nothing.
@@ -103,15 +95,15 @@ async fn traffic_leaves_a_dead_machine_but_not_a_stopped_agent(
     cluster.signal("n2", Signal::SIGCONT)?;
 
     cluster.host("n3")?.plug().await?;
-    let all = async || Box::pin(served_by(&cluster, &NODES)).await;
+    let all = async || Box::pin(served_by(cluster, &NODES)).await;
     cluster.wait("traffic returns to n3 without a leader", all).await?;
     cluster.heal().await
 }
 
-async fn cut_off_nodes_keep_traffic_until_they_die(cluster: Arc<TestCluster>) -> Result<()> {
-    Box::pin(deploy(&cluster)).await?;
+async fn cut_off_nodes_keep_traffic_until_they_die(cluster: &TestCluster) -> Result<()> {
+    Box::pin(deploy(cluster)).await?;
     let (client, links) = (cluster.client()?, cluster.links().context("no links")?);
-    let all = async || Box::pin(served_by(&cluster, &NODES)).await;
+    let all = async || Box::pin(served_by(cluster, &NODES)).await;
     cluster.wait("all nodes serve", all).await?;
 
     for master in ["m1", "m2", "m3"] {
@@ -127,18 +119,18 @@ async fn cut_off_nodes_keep_traffic_until_they_die(cluster: Arc<TestCluster>) ->
         };
         cluster.wait("the masters miss the node", is_silent).await?;
     }
-    let all = async || Box::pin(served_by(&cluster, &NODES)).await;
+    let all = async || Box::pin(served_by(cluster, &NODES)).await;
     cluster.wait("all nodes still serve", all).await?;
 
     // Once n3 has left, the leader no longer waits for probes, so only n1's reports keep n2 in.
     cluster.host("n3")?.unplug().await?;
-    let survivors = async || Box::pin(served_by(&cluster, &NODES[..2])).await;
+    let survivors = async || Box::pin(served_by(cluster, &NODES[..2])).await;
     cluster.wait("traffic leaves n3 only", survivors).await?;
 
     // Nothing else can bring n3 back either.
     cluster.host("n3")?.plug().await?;
     cluster.host("n2")?.unplug().await?;
-    let survivors = async || Box::pin(served_by(&cluster, &["n1", "n3"])).await;
+    let survivors = async || Box::pin(served_by(cluster, &["n1", "n3"])).await;
     cluster.wait("traffic moves from n2 to n3", survivors).await?;
 
     cluster.host("n2")?.plug().await?;

@@ -3,11 +3,11 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -83,7 +83,6 @@ fn policy(namespace: &str, spec: Value) -> Value {
 }
 
 async fn create_pods(cluster: &TestCluster) -> Result<()> {
-    cluster.build_web_image(WEB_IMAGE).await?;
     for name in NAMESPACES {
         let namespace =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
@@ -117,11 +116,7 @@ async fn running_pod(cluster: &TestCluster, index: usize) -> Result<TestPod> {
     let service: Service = client.get_as(NAMESPACES[namespace], &name).await?;
     let cluster_ip =
         service.spec.and_then(|spec| spec.cluster_ip).context("no ClusterIP")?.parse()?;
-    let daemon = cluster.host(node)?.daemon();
-    let containers = daemon.containers(&[format!("quorate.dev/pod-name={name}")]).await?;
-    let id = &containers.iter().find(|container| container.running).context("no container")?.id;
-    let inspect = ["inspect", "--format", "{{.State.Pid}}", id.as_str()].map(str::to_owned);
-    let pid = daemon.run(&inspect).await?.trim().parse()?;
+    let pid = cluster.host(node)?.daemon().pid_of_pod(&name).await?;
     let labels = json!(pod.metadata.labels);
     Ok(TestPod { name, namespace, web_port, labels, ip, cluster_ip, pid })
 }
@@ -165,15 +160,9 @@ async fn reaches(pid: u32, protocol: &str, to: SocketAddrV4) -> Result<bool> {
     Ok(matches!(timeout(PROBE_TIMEOUT, socket.recv_from(&mut [0; 8])).await, Ok(Ok(_))))
 }
 
-async fn on_host(cluster: &TestCluster, node: &str, script: &str) -> Result<String> {
-    let output = cluster.host(node)?.command("sh").args(["-c", script]).output().await?;
-    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
-}
-
 /// A process in a node's network namespace.
 fn agent_pid(cluster: &TestCluster, node: &str) -> Result<u32> {
-    let pid = *cluster.pids()?.get(node).context("no such node")?;
+    let pid = cluster.pid(node)?;
     let namespace = std::fs::read_link(format!("/proc/{pid}/ns/net"))?;
     ensure!(namespace != std::fs::read_link("/proc/self/ns/net")?, "the agent is still starting");
     Ok(u32::try_from(pid)?)
@@ -340,10 +329,7 @@ impl World {
         };
         labels["color"] = json!(color);
         let label = format!("color={color}");
-        cluster
-            .quorate(&["label", kind, name, "-n", namespace, "--overwrite", &label])
-            .await?
-            .ok()?;
+        cluster.ok(&["label", kind, name, "-n", namespace, "--overwrite", &label]).await?;
         Ok(())
     }
 
@@ -409,30 +395,30 @@ fn random_port(rng: &mut StdRng) -> Value {
 }
 
 /// `QUORATE_SEED` repeats a run.
-async fn reachability_matches_a_model_for_random_policies(cluster: Arc<TestCluster>) -> Result<()> {
+async fn reachability_matches_a_model_for_random_policies(cluster: &TestCluster) -> Result<()> {
     let seed: u64 =
         std::env::var("QUORATE_SEED").map_or_else(|_| Ok(rand::random()), |s| s.parse::<u64>())?;
     println!("QUORATE_SEED={seed}");
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut world = World::new(&cluster).await?;
+    let mut world = World::new(cluster).await?;
     let labelled = PODS.len() + NAMESPACES.len();
     for index in 0..labelled {
-        world.relabel(&cluster, &mut rng, index).await?;
+        world.relabel(cluster, &mut rng, index).await?;
     }
     for round in 0..ROUNDS {
         let context = || format!("round {round} of QUORATE_SEED={seed}");
         let count: usize = rng.random_range(1..=4);
         let policies = (0..count).map(|_| world.random_policy(&mut rng)).collect();
-        world.enforce(&cluster, policies).await.with_context(context)?;
+        world.enforce(cluster, policies).await.with_context(context)?;
         let index = rng.random_range(0..labelled);
-        world.relabel(&cluster, &mut rng, index).await?;
-        world.converge(&cluster).await.with_context(context)?;
+        world.relabel(cluster, &mut rng, index).await?;
+        world.converge(cluster).await.with_context(context)?;
     }
     Ok(())
 }
 
-async fn dns_is_allowed_by_the_usual_rules(cluster: Arc<TestCluster>) -> Result<()> {
-    let mut world = World::new(&cluster).await?;
+async fn dns_is_allowed_by_the_usual_rules(cluster: &TestCluster) -> Result<()> {
+    let mut world = World::new(cluster).await?;
     let kube_dns = json!({
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}},
         "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}},
@@ -447,7 +433,7 @@ async fn dns_is_allowed_by_the_usual_rules(cluster: Arc<TestCluster>) -> Result<
         (json!([{"ports": port}]), true),
     ] {
         let spec = json!({"podSelector": {}, "policyTypes": ["Egress"], "egress": egress});
-        world.enforce(&cluster, vec![policy("red", spec)]).await?;
+        world.enforce(cluster, vec![policy("red", spec)]).await?;
         let check = async || {
             let output = cluster.quorate(&lookup).await?.ok().unwrap_or_default();
             ensure!(output.contains(&answer) == allowed, "{egress}: {output}");
@@ -459,13 +445,13 @@ async fn dns_is_allowed_by_the_usual_rules(cluster: Arc<TestCluster>) -> Result<
 }
 
 async fn a_new_pod_waits_for_its_rules_and_is_isolated_from_its_first_instruction(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    let mut world = World::new(&cluster).await?;
+    let mut world = World::new(cluster).await?;
     let spec = json!({"podSelector": {"matchLabels": {"pod": "new"}}, "policyTypes": ["Egress"]});
-    world.enforce(&cluster, vec![policy("red", spec)]).await?;
+    world.enforce(cluster, vec![policy("red", spec)]).await?;
     // While another process owns a table of that name, the agent cannot create it.
-    let guard = on_host(&cluster, "n1", "nft list tables inet | grep _guard").await?;
+    let guard = cluster.on_host("n1", "nft list tables inet | grep _guard").await?;
     let table = guard.trim().replace("_guard", "_policy");
     let mut nft = cluster.host("n1")?.command("nft");
     let mut owner =
@@ -473,14 +459,11 @@ async fn a_new_pod_waits_for_its_rules_and_is_isolated_from_its_first_instructio
     let mut commands = owner.stdin.take().context("no stdin")?;
     commands.write_all(format!("add {table} {{ flags owner; }}\n").as_bytes()).await?;
     let owned = format!("nft list {table} | grep owner");
-    cluster.wait("the table is taken", async || on_host(&cluster, "n1", &owned).await).await?;
+    cluster.wait("the table is taken", async || cluster.on_host("n1", &owned).await).await?;
 
     let script = format!("nc -w 2 {} 80 </dev/null && echo open || echo blocked", world.pods[0].ip);
     let expect = async |command: &str, part: &str| {
-        let args: Vec<&str> = command.split(' ').collect();
-        let check =
-            async || quorate_testkit::process::has(&cluster.quorate(&args).await?.ok()?, &[part]);
-        cluster.wait(part, check).await
+        cluster.wait_prints(&Vec::from_iter(command.split(' ')), &[part]).await
     };
     for name in ["new", "unselected"] {
         cluster.apply(&pod_manifest(name, "red", "n1", &script).to_string()).await?;
@@ -503,12 +486,12 @@ fn encapsulated(from: Ipv4Addr, to: SocketAddrV4, payload: u8) -> Vec<u8> {
     [vec![0x0c, 0, 0, 1, 0, 0, 0, 0], ip, vec![high, low, high, low, 0, 9, 0, 0, payload]].concat()
 }
 
-async fn the_tunnel_accepts_packets_from_nodes_only(cluster: Arc<TestCluster>) -> Result<()> {
-    let world = World::new(&cluster).await?;
+async fn the_tunnel_accepts_packets_from_nodes_only(cluster: &TestCluster) -> Result<()> {
+    let world = World::new(cluster).await?;
     let (target, neighbor, remote) = (&world.pods[0], &world.pods[1], &world.pods[2]);
     let (receiver, inner) = (udp_socket(target.pid, 9000)?, SocketAddrV4::new(target.ip, 9000));
     let tunnel = SocketAddrV4::new(cluster.host("n1")?.address(), 7201);
-    let senders = [std::process::id(), neighbor.pid, remote.pid, agent_pid(&cluster, "n2")?];
+    let senders = [std::process::id(), neighbor.pid, remote.pid, agent_pid(cluster, "n2")?];
     for (payload, pid) in (0..).zip(senders) {
         udp_socket(pid, 0)?.send_to(&encapsulated(remote.ip, inner, payload), tunnel).await?;
     }
@@ -522,13 +505,13 @@ async fn the_tunnel_accepts_packets_from_nodes_only(cluster: Arc<TestCluster>) -
 }
 
 async fn enforcement_survives_a_flush_and_a_restart_of_the_agent(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    let mut world = World::new(&cluster).await?;
+    let mut world = World::new(cluster).await?;
     let spec = json!({"podSelector": {}, "ingress": [{"from": [{"podSelector": {}}]}]});
-    world.enforce(&cluster, vec![policy("red", spec)]).await?;
-    on_host(&cluster, "n1", "nft flush $(nft list tables inet | grep _policy)").await?;
-    world.converge(&cluster).await.context("after a flush")?;
+    world.enforce(cluster, vec![policy("red", spec)]).await?;
+    cluster.on_host("n1", "nft flush $(nft list tables inet | grep _policy)").await?;
+    world.converge(cluster).await.context("after a flush")?;
 
     let (client, server) = (world.pods[3].pid, SocketAddrV4::new(world.pods[0].ip, 80));
     let breach = async {
@@ -543,12 +526,12 @@ async fn enforcement_survives_a_flush_and_a_restart_of_the_agent(
         for name in ["m1", "n1"] {
             cluster.kill(name).await?;
         }
-        world.converge(&cluster).await.context("without the agent")?;
+        world.converge(cluster).await.context("without the agent")?;
         cluster.start_again("n1")?;
-        world.converge(&cluster).await.context("without the master")?;
+        world.converge(cluster).await.context("without the master")?;
         cluster.start_again("m1")?;
         cluster.wait_ready().await?;
-        world.converge(&cluster).await.context("after the restart")
+        world.converge(cluster).await.context("after the restart")
     };
     tokio::select! {
         result = breach => result,

@@ -1,13 +1,13 @@
 //! End-to-end tests of pod traffic between machines; each has its own network namespace and Docker daemon.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
+use crate::support::manifests::{self, shell};
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::pod;
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::WEB_IMAGE;
+use serde_json::json;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![pods_and_services_reach_each_other_across_machines]
@@ -21,36 +21,24 @@ const SERVER: &str = "mkdir -p /srv/cgi-bin && printf '#!/bin/sh\\necho\\necho $
                       >/srv/cgi-bin/who && chmod +x /srv/cgi-bin/who && dd if=/dev/zero of=/srv/file \
                       bs=1M count=4 && exec busybox httpd -f -p 8080 -h /srv";
 
-fn pod_on(node: &str, name: &str, script: &str) -> String {
-    format!(
-        "---\napiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, labels: {{app: {name}}}}}\nspec:\n  \
-         nodeSelector: {{kubernetes.io/hostname: {node}}}\n  terminationGracePeriodSeconds: 0\n  \
-         containers:\n  - name: main\n    image: '{WEB_IMAGE}'\n    command: [/bin/sh, -c, \
-         {script:?}]\n"
-    )
+/// Starts a pod, and returns its IP.
+async fn start(cluster: &TestCluster, node: &str, name: &str, script: &str) -> Result<String> {
+    let selector = json!({"kubernetes.io/hostname": node});
+    let spec = json!({"nodeSelector": selector, "containers": [shell("main", script)]});
+    let started = cluster.start_pod(name, name, spec).await?;
+    Ok(pod::pod_ip(&started).context("no pod IP")?.to_owned())
 }
 
-async fn address(cluster: &TestCluster, name: &str) -> Result<String> {
-    let pods = cluster.wait_pods_ready(&format!("app={name}"), 1).await?;
-    let address = pods.first().and_then(|found| pod::pod_ip(found).map(str::to_owned));
-    address.with_context(|| format!("{name} has no address"))
-}
-
-async fn pods_and_services_reach_each_other_across_machines(
-    cluster: Arc<TestCluster>,
-) -> Result<()> {
-    cluster.build_web_image(WEB_IMAGE).await?;
-    let service = "apiVersion: v1\nkind: Service\nmetadata: {name: server}\nspec: {selector: {app: \
-                   server}, ports: [{port: 80, targetPort: 8080}]}\n";
-    let manifest =
-        [service, &pod_on("n1", "server", SERVER), &pod_on("n2", "client", "exec sleep 1000000")];
-    cluster.apply(&manifest.concat()).await?;
-    let (server, client) = (address(&cluster, "server").await?, address(&cluster, "client").await?);
+async fn pods_and_services_reach_each_other_across_machines(cluster: &TestCluster) -> Result<()> {
+    let spec = json!({"selector": {"app": "server"}, "ports": [{"port": 80, "targetPort": 8080}]});
+    cluster.apply(&manifests::service("server", spec)).await?;
+    let server = start(cluster, "n1", "server", SERVER).await?;
+    let client = start(cluster, "n2", "client", "exec sleep 1000000").await?;
     let fetch = async |url: &str| {
         // Not `wget -T`: with it, Debian's static busybox ends in a segmentation fault.
         let args =
             ["exec", "client", "--", "busybox", "timeout", "5", "wget", "-q", "-O", "-", url];
-        cluster.quorate(&args).await?.ok()
+        cluster.ok(&args).await
     };
     let caller = format!("http://{server}:8080/cgi-bin/who");
     cluster

@@ -2,16 +2,17 @@
 //! daemon. The test process is a client from outside the cluster.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
 use std::time::Duration;
 
+use super::load_balancers::echo;
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
+use crate::support::manifests::{self, shell};
 use anyhow::{Context as _, Result, ensure};
-use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{TestCluster, http};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -41,23 +42,17 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the pods `a` on n1 and `b` on n2, and returns their IPs.
 async fn servers(cluster: &TestCluster) -> Result<[String; 2]> {
-    cluster.build_web_image(WEB_IMAGE).await?;
     let mut ips = [String::new(), String::new()];
     for ((name, node), ip) in [("a", "n1"), ("b", "n2")].into_iter().zip(&mut ips) {
-        let pod = json!({
-            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": "s", "pod": name}},
-            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0,
-                "containers": [{"name": "c", "image": WEB_IMAGE, "command": ["/bin/sh", "-c", SERVER]}]},
-        });
-        cluster.apply(&pod.to_string()).await?;
-        let pods = cluster.wait_pods_ready(&format!("pod={name}"), 1).await?;
-        *ip = quorate_objects::pod::pod_ip(&pods[0]).context("no pod IP")?.to_owned();
+        let spec = json!({"nodeName": node, "containers": [shell("c", SERVER)]});
+        let pod = cluster.start_pod(name, "s", spec).await?;
+        *ip = quorate_objects::pod::pod_ip(&pod).context("no pod IP")?.to_owned();
     }
     Ok(ips)
 }
 
 async fn get_service(cluster: &TestCluster, name: &str) -> Result<Value> {
-    cluster.quorate(&["get", "service", name, "-o", "json"]).await?.json()
+    cluster.json(&["get", "service", name]).await
 }
 
 /// Applies a Service, by default from port 80 to 8080, and returns its ClusterIP.
@@ -65,29 +60,19 @@ async fn service(cluster: &TestCluster, name: &str, mut spec: Value) -> Result<S
     if spec["ports"].is_null() {
         spec["ports"] = json!([{"port": 80, "targetPort": 8080}]);
     }
-    let service =
-        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
-    cluster.apply(&service.to_string()).await?;
-    Ok(get_service(cluster, name).await?["spec"]["clusterIP"]
-        .as_str()
-        .context("no ClusterIP")?
-        .to_owned())
+    cluster.apply(&manifests::service(name, spec)).await?;
+    let service = get_service(cluster, name).await?;
+    Ok(service["spec"]["clusterIP"].as_str().context("no ClusterIP")?.to_owned())
 }
 
 async fn from_pod(cluster: &TestCluster, pod: &str, ip: &str) -> Result<String> {
     let url = format!("http://{ip}{WHO}");
     let args = ["exec", pod, "--", "busybox", "timeout", "3", "wget", "-qO-", &url];
-    Ok(cluster.quorate(&args).await?.ok()?.trim().to_owned())
+    Ok(cluster.ok(&args).await?.trim().to_owned())
 }
 
 async fn from_outside(address: SocketAddr) -> Result<String> {
     Ok(http::get(address, WHO, REQUEST_TIMEOUT).await?.trim().to_owned())
-}
-
-async fn on_host(cluster: &TestCluster, node: &str, script: &str) -> Result<String> {
-    let output = cluster.host(node)?.command("sh").args(["-c", script]).output().await?;
-    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Waits until the result of `ask`, be it an answer or an error, contains `part`.
@@ -104,7 +89,7 @@ async fn expect(
     cluster.wait(part, check).await
 }
 
-async fn a_host_sees_its_own_network_devices(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_host_sees_its_own_network_devices(cluster: &TestCluster) -> Result<()> {
     let script = "ip link add probe mtu 1234 type bridge; cat /sys/class/net/probe/mtu; \
                   ip link delete probe";
     let output = cluster.host("n1")?.command("sh").args(["-c", script]).output().await?;
@@ -112,29 +97,29 @@ async fn a_host_sees_its_own_network_devices(cluster: Arc<TestCluster>) -> Resul
     Ok(())
 }
 
-async fn a_cluster_ip_keeps_the_clients_address(cluster: Arc<TestCluster>) -> Result<()> {
-    let [_, b] = servers(&cluster).await?;
-    let ip = service(&cluster, "only-a", json!({"selector": {"pod": "a"}})).await?;
-    expect(&cluster, &format!("a {b}"), async || from_pod(&cluster, "b", &ip).await).await?;
+async fn a_cluster_ip_keeps_the_clients_address(cluster: &TestCluster) -> Result<()> {
+    let [_, b] = servers(cluster).await?;
+    let ip = service(cluster, "only-a", json!({"selector": {"pod": "a"}})).await?;
+    expect(cluster, &format!("a {b}"), async || from_pod(cluster, "b", &ip).await).await?;
     // Hairpin, and the hosts themselves.
-    expect(&cluster, "a 10.", async || from_pod(&cluster, "a", &ip).await).await?;
+    expect(cluster, "a 10.", async || from_pod(cluster, "a", &ip).await).await?;
     let script = format!("busybox timeout 3 wget -Y off -qO- http://{ip}{WHO}");
     for node in ["n1", "n2"] {
-        expect(&cluster, "a 10.", async || on_host(&cluster, node, &script).await).await?;
+        expect(cluster, "a 10.", async || cluster.on_host(node, &script).await).await?;
     }
     Ok(())
 }
 
-async fn a_service_without_endpoints_refuses(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
+async fn a_service_without_endpoints_refuses(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let ports = json!([{"port": 80, "nodePort": 30001}]);
     let spec = json!({"type": "NodePort", "selector": {"pod": "none"}, "ports": ports});
-    let ip = service(&cluster, "empty", spec).await?;
-    expect(&cluster, "refused", async || from_pod(&cluster, "a", &ip).await).await
+    let ip = service(cluster, "empty", spec).await?;
+    expect(cluster, "refused", async || from_pod(cluster, "a", &ip).await).await
 }
 
-async fn local_policies_keep_traffic_on_the_node(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
+async fn local_policies_keep_traffic_on_the_node(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let spec = |policy: &str| {
         json!({
             "type": "NodePort", "selector": {"pod": "a"},
@@ -143,35 +128,35 @@ async fn local_policies_keep_traffic_on_the_node(cluster: Arc<TestCluster>) -> R
         })
     };
     let nodes = cluster.node_addresses(30002)?;
-    let ip = service(&cluster, "local", spec("Cluster")).await?;
-    expect(&cluster, "a 10.", async || from_outside(nodes[1]).await).await?;
-    service(&cluster, "local", spec("Local")).await?;
+    let ip = service(cluster, "local", spec("Cluster")).await?;
+    expect(cluster, "a 10.", async || from_outside(nodes[1]).await).await?;
+    service(cluster, "local", spec("Local")).await?;
     let client = cluster.hosts().context("no hosts")?.gateway();
-    expect(&cluster, &format!("a {client}"), async || from_outside(nodes[0]).await).await?;
-    expect(&cluster, "failed", async || from_outside(nodes[1]).await).await?;
-    expect(&cluster, "refused", async || from_pod(&cluster, "b", &ip).await).await?;
-    expect(&cluster, "a 10.", async || from_pod(&cluster, "a", &ip).await).await
+    expect(cluster, &format!("a {client}"), async || from_outside(nodes[0]).await).await?;
+    expect(cluster, "failed", async || from_outside(nodes[1]).await).await?;
+    expect(cluster, "refused", async || from_pod(cluster, "b", &ip).await).await?;
+    expect(cluster, "a 10.", async || from_pod(cluster, "a", &ip).await).await
 }
 
-async fn session_affinity_survives_a_change_of_endpoints(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
+async fn session_affinity_survives_a_change_of_endpoints(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let spec = |selector: Value, affinity: &str| {
         let ports = json!([{"port": 80, "targetPort": 8080, "nodePort": 30003}]);
         json!({"type": "NodePort", "selector": selector, "sessionAffinity": affinity, "ports": ports})
     };
     let node = cluster.node_addresses(30003)?[0];
-    service(&cluster, "sticky", spec(json!({"pod": "b"}), "ClientIP")).await?;
-    expect(&cluster, "b 10.", async || from_outside(node).await).await?;
-    service(&cluster, "sticky", spec(json!({"app": "s"}), "ClientIP")).await?;
+    service(cluster, "sticky", spec(json!({"pod": "b"}), "ClientIP")).await?;
+    expect(cluster, "b 10.", async || from_outside(node).await).await?;
+    service(cluster, "sticky", spec(json!({"app": "s"}), "ClientIP")).await?;
     let chain = format!("nft list ruleset | grep -c 'chain service-{}-tcp-30003-to'", node.ip());
-    expect(&cluster, "2\n", async || on_host(&cluster, "n1", &chain).await).await?;
+    expect(cluster, "2\n", async || cluster.on_host("n1", &chain).await).await?;
     for _ in 0..20 {
         ensure!(from_outside(node).await?.starts_with("b "), "the client has moved");
     }
-    service(&cluster, "sticky", spec(json!({"app": "s"}), "None")).await?;
-    expect(&cluster, "a 10.", async || from_outside(node).await).await?;
+    service(cluster, "sticky", spec(json!({"app": "s"}), "None")).await?;
+    expect(cluster, "a 10.", async || from_outside(node).await).await?;
     // Had a change been refused, the table would have been replaced, and affinity lost by chance only.
-    let log = std::fs::read_to_string(cluster.dir().join("n1/log"))?;
+    let log = cluster.log("n1")?;
     ensure!(
         !log.contains("failed to update nftables") && !log.contains("failed to delete stale"),
         "{log}"
@@ -182,26 +167,22 @@ async fn session_affinity_survives_a_change_of_endpoints(cluster: Arc<TestCluste
 /// The datagrams that have reached a pod. Nothing listens there, but its kernel counts them.
 async fn datagrams(cluster: &TestCluster, pod: &str) -> Result<u64> {
     let args = ["exec", pod, "--", "busybox", "awk", "/^Udp: [0-9]/ {print $3}", "/proc/net/snmp"];
-    Ok(cluster.quorate(&args).await?.ok()?.trim().parse()?)
+    Ok(cluster.ok(&args).await?.trim().parse()?)
 }
 
-async fn a_udp_flow_moves_when_its_endpoint_goes(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
+async fn a_udp_flow_moves_when_its_endpoint_goes(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let node = cluster.node_addresses(30004)?[0];
     let socket = UdpSocket::bind((cluster.hosts().context("no hosts")?.gateway(), 0))?;
     for pod in ["a", "b"] {
-        let before = datagrams(&cluster, pod).await?;
+        let before = datagrams(cluster, pod).await?;
         let ports = json!([{"port": 8125, "protocol": "UDP", "nodePort": 30004}]);
-        service(
-            &cluster,
-            "udp",
-            json!({"type": "NodePort", "selector": {"pod": pod}, "ports": ports}),
-        )
-        .await?;
+        let spec = json!({"type": "NodePort", "selector": {"pod": pod}, "ports": ports});
+        service(cluster, "udp", spec).await?;
         // Every datagram refreshes the flow's conntrack entry, so it never just expires.
         let reaches = async || {
             socket.send_to(b"datagram", node)?;
-            ensure!(datagrams(&cluster, pod).await? > before, "nothing has arrived");
+            ensure!(datagrams(cluster, pod).await? > before, "nothing has arrived");
             Ok(())
         };
         cluster.wait(&format!("the flow reaches {pod}"), reaches).await?;
@@ -209,8 +190,8 @@ async fn a_udp_flow_moves_when_its_endpoint_goes(cluster: Arc<TestCluster>) -> R
     Ok(())
 }
 
-async fn one_port_number_serves_tcp_and_udp(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
+async fn one_port_number_serves_tcp_and_udp(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let tcp = json!({"name": "tcp", "protocol": "TCP", "port": 80, "targetPort": 8080});
     let udp = json!({"name": "udp", "protocol": "UDP", "port": 80, "targetPort": 8080});
     for (ports, over_udp, over_tcp) in [
@@ -219,24 +200,24 @@ async fn one_port_number_serves_tcp_and_udp(cluster: Arc<TestCluster>) -> Result
         (json!([udp]), "arrived: true", "failed"),
     ] {
         let spec = json!({"selector": {"pod": "a"}, "ports": ports});
-        let ip = service(&cluster, "mixed", spec).await?;
+        let ip = service(cluster, "mixed", spec).await?;
         // The write may fail while the Service has no UDP port.
         let send = format!("bash -c 'echo datagram >/dev/udp/{ip}/80' || true");
         let arrived = async || -> Result<String> {
-            let before = datagrams(&cluster, "a").await?;
-            on_host(&cluster, "n1", &send).await?;
-            Ok(format!("arrived: {}", datagrams(&cluster, "a").await? > before))
+            let before = datagrams(cluster, "a").await?;
+            cluster.on_host("n1", &send).await?;
+            Ok(format!("arrived: {}", datagrams(cluster, "a").await? > before))
         };
-        expect(&cluster, over_udp, arrived).await?;
-        expect(&cluster, over_tcp, async || from_pod(&cluster, "a", &ip).await).await?;
+        expect(cluster, over_udp, arrived).await?;
+        expect(cluster, over_tcp, async || from_pod(cluster, "a", &ip).await).await?;
     }
     Ok(())
 }
 
-async fn each_port_follows_its_user_written_slice(cluster: Arc<TestCluster>) -> Result<()> {
-    let [a, b] = servers(&cluster).await?;
+async fn each_port_follows_its_user_written_slice(cluster: &TestCluster) -> Result<()> {
+    let [a, b] = servers(cluster).await?;
     let ports = json!([{"name": "first", "port": 80}, {"name": "second", "port": 81}]);
-    let ip = service(&cluster, "manual", json!({"ports": ports})).await?;
+    let ip = service(cluster, "manual", json!({"ports": ports})).await?;
     let slice = |name: &str, address: &str, port: u16| {
         let labels = json!({"kubernetes.io/service-name": "manual"});
         let manifest = json!({
@@ -249,84 +230,72 @@ async fn each_port_follows_its_user_written_slice(cluster: Arc<TestCluster>) -> 
     // Two ports of one pod.
     cluster.apply(&slice("first", &a, 8080)).await?;
     cluster.apply(&slice("second", &a, 9000)).await?;
-    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await?;
+    expect(cluster, "a 10.", async || from_pod(cluster, "b", &ip).await).await?;
     // In capitals, because an error repeats the command.
     let script = format!("echo hello | busybox timeout 3 nc {ip} 81 | tr a-z A-Z");
-    let echo = async || cluster.quorate(&["exec", "b", "--", "sh", "-c", &script]).await?.ok();
-    expect(&cluster, "HELLO", echo).await?;
+    expect(cluster, "HELLO", async || cluster.sh("b", &script).await).await?;
     // A pod for each port.
     cluster.apply(&slice("second", &b, 8080)).await?;
     let second = format!("{ip}:81");
-    expect(&cluster, "b 10.", async || from_pod(&cluster, "b", &second).await).await?;
-    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await
+    expect(cluster, "b 10.", async || from_pod(cluster, "b", &second).await).await?;
+    expect(cluster, "a 10.", async || from_pod(cluster, "b", &ip).await).await
 }
 
-async fn a_load_balancer_is_served_on_the_nodes_addresses(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
+async fn a_load_balancer_is_served_on_the_nodes_addresses(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let nodes = cluster.node_addresses(80)?;
     let mut spec = json!({"type": "LoadBalancer", "selector": {"pod": "a"}});
-    let status = async |name: &str| Ok(get_service(&cluster, name).await?["status"].to_string());
-    service(&cluster, "front", spec.clone()).await?;
+    let status = async |name: &str| Ok(get_service(cluster, name).await?["status"].to_string());
+    service(cluster, "front", spec.clone()).await?;
     for node in &nodes {
-        expect(&cluster, &node.ip().to_string(), async || status("front").await).await?;
-        expect(&cluster, "a 10.", async || from_outside(*node).await).await?;
+        expect(cluster, &node.ip().to_string(), async || status("front").await).await?;
+        expect(cluster, "a 10.", async || from_outside(*node).await).await?;
     }
 
     let class = json!({"type": "LoadBalancer", "loadBalancerClass": "example.com/other"});
-    service(&cluster, "foreign", class).await?;
-    service(&cluster, "second", json!({"type": "LoadBalancer", "selector": {"pod": "b"}})).await?;
-    expect(&cluster, "used by Service default/front", async || status("second").await).await?;
+    service(cluster, "foreign", class).await?;
+    service(cluster, "second", json!({"type": "LoadBalancer", "selector": {"pod": "b"}})).await?;
+    expect(cluster, "used by Service default/front", async || status("second").await).await?;
     ensure!(!status("foreign").await?.contains("quorate.dev"), "another class was handled");
 
     spec["loadBalancerSourceRanges"] = json!(["203.0.113.0/24"]);
-    service(&cluster, "front", spec.clone()).await?;
-    expect(&cluster, "failed", async || from_outside(nodes[0]).await).await?;
+    service(cluster, "front", spec.clone()).await?;
+    expect(cluster, "failed", async || from_outside(nodes[0]).await).await?;
     let client = cluster.hosts().context("no hosts")?.gateway();
     spec["loadBalancerSourceRanges"] = json!(["203.0.113.0/24", format!("{client}/32")]);
-    service(&cluster, "front", spec).await?;
-    expect(&cluster, "a 10.", async || from_outside(nodes[0]).await).await?;
+    service(cluster, "front", spec).await?;
+    expect(cluster, "a 10.", async || from_outside(nodes[0]).await).await?;
 
-    cluster.quorate(&["delete", "service", "front"]).await?.ok()?;
-    expect(&cluster, "b 10.", async || from_outside(nodes[0]).await).await?;
+    cluster.ok(&["delete", "service", "front"]).await?;
+    expect(cluster, "b 10.", async || from_outside(nodes[0]).await).await?;
 
     // A program on the node keeps its port.
     let mut program = cluster.host("n1")?.command("busybox");
     let _program =
         program.args(["nc", "-ll", "-p", "80", "-e", "true"]).kill_on_drop(true).spawn()?;
-    let node = async || cluster.quorate(&["get", "node", "n1", "-o", "json"]).await?.ok();
-    expect(&cluster, "a program on the node listens there", node).await?;
-    let service = async || cluster.quorate(&["describe", "service", "second"]).await?.ok();
-    expect(&cluster, "NotServed", service).await
+    let conflict = "a program on the node listens there";
+    cluster.wait_prints(&["get", "node", "n1", "-o", "json"], &[conflict]).await?;
+    cluster.wait_prints(&["describe", "service", "second"], &["NotServed"]).await
 }
 
-async fn a_flushed_table_is_restored(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
-    let ip = service(&cluster, "only-a", json!({"selector": {"pod": "a"}})).await?;
+async fn a_flushed_table_is_restored(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
+    let ip = service(cluster, "only-a", json!({"selector": {"pod": "a"}})).await?;
     let flush =
         "nft list tables | grep quorate_ | xargs -L 1 nft flush && ! nft list ruleset | grep vmap";
-    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await?;
-    on_host(&cluster, "n2", flush).await?;
-    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await
+    expect(cluster, "a 10.", async || from_pod(cluster, "b", &ip).await).await?;
+    cluster.on_host("n2", flush).await?;
+    expect(cluster, "a 10.", async || from_pod(cluster, "b", &ip).await).await
 }
 
-async fn connections_outlive_the_agents(cluster: Arc<TestCluster>) -> Result<()> {
-    servers(&cluster).await?;
+async fn connections_outlive_the_agents(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let ports = json!([{"port": 9000, "nodePort": 30005}]);
-    service(
-        &cluster,
-        "echo",
-        json!({"type": "NodePort", "selector": {"pod": "a"}, "ports": ports}),
-    )
-    .await?;
+    let spec = json!({"type": "NodePort", "selector": {"pod": "a"}, "ports": ports});
+    service(cluster, "echo", spec).await?;
     let node = cluster.node_addresses(30005)?[1];
-    let connect =
-        async || Ok(BufReader::new(timeout(REQUEST_TIMEOUT, TcpStream::connect(node)).await??));
-    let echo = async |stream: &mut BufReader<TcpStream>| {
-        let mut line = String::new();
-        stream.write_all(b"hello\n").await?;
-        timeout(REQUEST_TIMEOUT * 5, stream.read_line(&mut line)).await??;
-        ensure!(line == "hello\n", "{line:?}");
-        Ok(())
+    let connect = async || {
+        anyhow::Ok(BufReader::new(timeout(REQUEST_TIMEOUT, TcpStream::connect(node)).await??))
     };
     let mut stream = cluster.wait("a connection", connect).await?;
     echo(&mut stream).await?;
@@ -343,20 +312,14 @@ async fn connections_outlive_the_agents(cluster: Arc<TestCluster>) -> Result<()>
     echo(&mut stream).await.context("after the agents' restart")
 }
 
-async fn a_dead_node_delays_a_connection_but_does_not_fail_it(
-    cluster: Arc<TestCluster>,
-) -> Result<()> {
-    servers(&cluster).await?;
+async fn a_dead_node_delays_a_connection_but_does_not_fail_it(cluster: &TestCluster) -> Result<()> {
+    servers(cluster).await?;
     let ports = json!([{"port": 80, "targetPort": 8080, "nodePort": 30006}]);
-    service(
-        &cluster,
-        "both",
-        json!({"type": "NodePort", "selector": {"app": "s"}, "ports": ports}),
-    )
-    .await?;
+    let spec = json!({"type": "NodePort", "selector": {"app": "s"}, "ports": ports});
+    service(cluster, "both", spec).await?;
     let node = cluster.node_addresses(30006)?[0];
-    expect(&cluster, "b 10.", async || from_outside(node).await).await?;
-    expect(&cluster, "a 10.", async || from_outside(node).await).await?;
+    expect(cluster, "b 10.", async || from_outside(node).await).await?;
+    expect(cluster, "a 10.", async || from_outside(node).await).await?;
     cluster.host("n2")?.unplug().await?;
     // About half of these are first sent to the dead node.
     let requests = (0..20).map(|_| http::get(node, WHO, Duration::from_secs(60)));

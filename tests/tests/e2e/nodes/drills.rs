@@ -1,16 +1,15 @@
 //! End-to-end tests of `quorate chaos drill` on a local cluster. `make suite NAME=drills` covers installed machines.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
+use crate::support::manifests::{self, shell};
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::v1;
 use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::name;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::Output;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -21,28 +20,11 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 async fn deploy(cluster: &TestCluster, app: &str, replicas: usize) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let manifest = format!(
-        "apiVersion: apps/v1
-kind: Deployment
-metadata: {{name: {app}}}
-spec:
-  replicas: {replicas}
-  selector: {{matchLabels: {{app: {app}}}}}
-  template:
-    metadata: {{labels: {{app: {app}}}}}
-    spec:
-      terminationGracePeriodSeconds: 0
-      containers:
-        - {{name: web, image: '{WEB_IMAGE}', command: [sh, -c, 'httpd -p 8080 -h /www; sleep 3600']}}
----
-apiVersion: v1
-kind: Service
-metadata: {{name: {app}}}
-spec: {{type: NodePort, selector: {{app: {app}}}, ports: [{{port: 8080}}]}}
-"
-    );
-    cluster.apply(&manifest).await?;
+    let web = shell("web", "httpd -p 8080 -h /www; sleep 3600");
+    let pod = json!({"terminationGracePeriodSeconds": 0, "containers": [web]});
+    cluster.apply(&manifests::deployment(app, replicas, pod)).await?;
+    let spec = json!({"type": "NodePort", "selector": {"app": app}, "ports": [{"port": 8080}]});
+    cluster.apply(&manifests::service(app, spec)).await?;
     cluster.wait_pods_ready(&format!("app={app}"), replicas).await.map(drop)
 }
 
@@ -67,32 +49,29 @@ async fn drill(
     Ok((output, serde_json::from_slice(&report).unwrap_or_default()))
 }
 
-async fn two_replicas_pass_and_one_fails_with_its_cause(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster, "pair", 2).await?;
+async fn two_replicas_pass_and_one_fails_with_its_cause(cluster: &TestCluster) -> Result<()> {
+    deploy(cluster, "pair", 2).await?;
     let steps =
         "{fault: kill-pod}, {fault: disk-pressure, size: 1Mi, duration: 1s}, {fault: kill-master}";
-    let (output, report) = drill(&cluster, "pair", "max-recovery: 1m", steps).await?;
+    let (output, report) = drill(cluster, "pair", "max-recovery: 1m", steps).await?;
     output.ok()?;
     ensure!(report["drill"]["passed"] == true && report["faults"][2].is_object(), "{report}");
     cluster.wait_ready().await?;
 
-    deploy(&cluster, "single", 1).await?;
+    deploy(cluster, "single", 1).await?;
     let steps = "{fault: packet-loss, percent: 100, duration: 10m}, {fault: kill-pod}";
-    let (output, report) = drill(&cluster, "single", "max-errors: 2", steps).await?;
+    let (output, report) = drill(cluster, "single", "max-errors: 2", steps).await?;
     ensure!(
         output.code == Some(1) && report["drill"]["cause"]["reason"] == "SingleReplica",
         "{output}"
     );
     ensure!(report["faults"][1].is_null() && report["error"].is_null(), "{output}");
-    ensure!(
-        cluster.quorate(&["chaos", "list"]).await?.ok()?.is_empty(),
-        "the fault was not healed"
-    );
+    ensure!(cluster.ok(&["chaos", "list"]).await?.is_empty(), "the fault was not healed");
     Ok(())
 }
 
-async fn a_fault_ends_by_itself_or_on_request(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster, "paused", 1).await?;
+async fn a_fault_ends_by_itself_or_on_request(cluster: &TestCluster) -> Result<()> {
+    deploy(cluster, "paused", 1).await?;
     let pods = cluster.pods("app=paused").await?;
     let (pod, client) = (name(pods.first().context("no pod")?), cluster.client()?);
     let pause = |id: &str, duration_ms| v1::Fault {
@@ -105,7 +84,7 @@ async fn a_fault_ends_by_itself_or_on_request(cluster: Arc<TestCluster>) -> Resu
         ..v1::Fault::default()
     };
     let is_paused = async || {
-        let status = cluster.quorate(&["exec", pod, "--", "cat", "/proc/1/status"]).await?.ok()?;
+        let status = cluster.ok(&["exec", pod, "--", "cat", "/proc/1/status"]).await?;
         anyhow::Ok(status.contains("T (stopped)"))
     };
     client.inject_fault(pause("long", 600_000)).await?;
@@ -115,8 +94,8 @@ async fn a_fault_ends_by_itself_or_on_request(cluster: Arc<TestCluster>) -> Resu
         second.as_ref().is_err_and(|error| error.message.contains("one fault at a time")),
         "{second:?}"
     );
-    ensure!(is_paused().await? && cluster.quorate(&["status"]).await?.ok()?.contains("pause-pod"));
-    cluster.quorate(&["chaos", "stop"]).await?.ok()?;
+    ensure!(is_paused().await? && cluster.ok(&["status"]).await?.contains("pause-pod"));
+    cluster.ok(&["chaos", "stop"]).await?;
     ensure!(!is_paused().await?);
 
     client.inject_fault(pause("short", 1_000)).await?;
@@ -129,23 +108,20 @@ async fn a_fault_ends_by_itself_or_on_request(cluster: Arc<TestCluster>) -> Resu
     Ok(())
 }
 
-async fn what_would_harm_others_is_refused(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster, "plain", 1).await?;
+async fn what_would_harm_others_is_refused(cluster: &TestCluster) -> Result<()> {
+    deploy(cluster, "plain", 1).await?;
     let refusals = [
         ("{fault: cut-node}", "node faults are not enabled"),
         ("{fault: memory-pressure}", "has no memory limit"),
         ("{fault: disk-pressure, size: 1Pi}", "size: at most"),
     ];
     for (step, message) in refusals {
-        let (output, _) = drill(&cluster, "plain", "", step).await?;
+        let (output, _) = drill(cluster, "plain", "", step).await?;
         ensure!(output.code == Some(1) && output.to_string().contains(message), "{output}");
     }
     let dir = tempfile::tempdir()?;
     let directory = dir.path().join("viewer").display().to_string();
-    cluster
-        .quorate(&["user", "add", "viewer", "--role", "view", "--output-dir", &directory])
-        .await?
-        .ok()?;
+    cluster.ok(&["user", "add", "viewer", "--role", "view", "--output-dir", &directory]).await?;
     let stop = ["chaos", "stop", "--cluster", &directory];
     cluster.quorate(&stop).await?.fails_with(&["pods/fault"]).map(drop)
 }

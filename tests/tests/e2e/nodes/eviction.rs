@@ -1,15 +1,14 @@
 //! End-to-end tests of eviction, on a host with a small disk and a memory limit.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
+use crate::support::manifests::{self, shell};
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_client::ListOptions;
 use quorate_objects::{node, pod};
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::WEB_IMAGE;
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {
@@ -26,20 +25,11 @@ const FILL_MEMORY: &str = "while true; do busybox dd if=/dev/zero bs=16M count=1
 const FILL_DISK: &str = "cat /dev/zero > /fill; exec sleep 1000000";
 
 async fn create(cluster: &TestCluster, name: &str, script: &str, resources: Value) -> Result<()> {
-    let container = json!({
-        "name": "main",
-        "image": WEB_IMAGE,
-        "command": ["/bin/sh", "-c", script],
-        "resources": resources,
-    });
-    let manifest = json!({
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": name, "labels": {"app": name}},
-        // Bound already, so that the agent decides on its admission and not the scheduler.
-        "spec": {"nodeName": "n1", "terminationGracePeriodSeconds": 0, "containers": [container]},
-    });
-    cluster.apply(&manifest.to_string()).await.map(drop)
+    let mut container = shell("main", script);
+    container["resources"] = resources;
+    // Bound already, so that the agent decides on its admission and not the scheduler.
+    let spec = json!({"nodeName": "n1", "containers": [container]});
+    cluster.apply(&manifests::pod(name, name, spec)).await.map(drop)
 }
 
 async fn wait_evicted(cluster: &TestCluster, name: &str, why: &str) -> Result<Pod> {
@@ -74,36 +64,31 @@ async fn wait_pressure(cluster: &TestCluster, condition: &str, taint: &str) -> R
 
 /// One case, because a pressure condition lasts for minutes and decides what is admitted next.
 async fn pods_that_exhaust_the_node_are_evicted_and_their_neighbour_lives(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    cluster.build_web_image(WEB_IMAGE).await?;
     let limits = json!({"cpu": "100m", "memory": "32Mi", "ephemeral-storage": "16Mi"});
-    create(&cluster, "neighbour", NEIGHBOUR, json!({"limits": limits})).await?;
+    create(cluster, "neighbour", NEIGHBOUR, json!({"limits": limits})).await?;
     let limits = json!({"memory": "32Mi", "ephemeral-storage": "1Mi"});
-    create(&cluster, "over-limit", NEIGHBOUR, json!({"limits": limits})).await?;
+    create(cluster, "over-limit", NEIGHBOUR, json!({"limits": limits})).await?;
     let before = cluster.wait_pods_ready("app=neighbour", 1).await?.remove(0);
     ensure!(before.spec.as_ref().map(pod::qos_class) == Some("Guaranteed"));
 
-    create(&cluster, "memory", FILL_MEMORY, json!({})).await?;
-    let evicted = wait_evicted(&cluster, "memory", "low on resource: memory").await?;
+    create(cluster, "memory", FILL_MEMORY, json!({})).await?;
+    let evicted = wait_evicted(cluster, "memory", "low on resource: memory").await?;
     ensure!(pod::condition(&evicted, pod::DISRUPTION_TARGET).is_some(), "{:?}", evicted.status);
-    wait_pressure(&cluster, "MemoryPressure", "node.kubernetes.io/memory-pressure").await?;
-    create(&cluster, "best-effort", IDLE, json!({})).await?;
-    wait_evicted(&cluster, "best-effort", "MemoryPressure").await?;
-    wait_evicted(&cluster, "over-limit", "ephemeral storage limit").await?;
+    wait_pressure(cluster, "MemoryPressure", "node.kubernetes.io/memory-pressure").await?;
+    create(cluster, "best-effort", IDLE, json!({})).await?;
+    wait_evicted(cluster, "best-effort", "MemoryPressure").await?;
+    wait_evicted(cluster, "over-limit", "ephemeral storage limit").await?;
 
     // Burstable, so it is admitted under memory pressure.
-    create(&cluster, "disk", FILL_DISK, json!({"requests": {"memory": "16Mi"}})).await?;
-    wait_evicted(&cluster, "disk", "low on resource: ephemeral-storage").await?;
-    wait_pressure(&cluster, "DiskPressure", "node.kubernetes.io/disk-pressure").await?;
+    create(cluster, "disk", FILL_DISK, json!({"requests": {"memory": "16Mi"}})).await?;
+    wait_evicted(cluster, "disk", "low on resource: ephemeral-storage").await?;
+    wait_pressure(cluster, "DiskPressure", "node.kubernetes.io/disk-pressure").await?;
 
     // Proves that the space is free again, and that the agent still serves.
     let write = "busybox dd if=/dev/zero of=/more bs=1M count=8 conv=fsync";
-    cluster
-        .wait("the neighbour can write", async || {
-            cluster.quorate(&["exec", "neighbour", "--", "sh", "-c", write]).await?.ok()
-        })
-        .await?;
+    cluster.wait("the neighbour can write", async || cluster.sh("neighbour", write).await).await?;
     let after = cluster.wait_pods_ready("app=neighbour", 1).await?.remove(0);
     let instances = |found: &Pod| -> Vec<(Option<String>, i32)> {
         pod::container_statuses(found).map(|c| (c.container_id.clone(), c.restart_count)).collect()

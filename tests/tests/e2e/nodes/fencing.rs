@@ -1,13 +1,12 @@
 //! End-to-end tests of fencing: a stateful pod stops with its lease, and never runs twice.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, node_of};
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{TestCluster, process};
 use tempfile::TempDir;
 
@@ -30,7 +29,6 @@ struct Writer {
 
 impl Writer {
     async fn start(cluster: &TestCluster, lease_seconds: usize) -> Result<Self> {
-        build_web_image(WEB_IMAGE).await?;
         let dir = tempfile::tempdir()?;
         cluster.apply(&manifest(&dir.path().display().to_string(), lease_seconds)).await?;
         let pods = cluster.wait_pods_ready("app=fenced", 1).await?;
@@ -94,14 +92,8 @@ spec:
     )
 }
 
-async fn wait_event(cluster: &TestCluster, reason: &str) -> Result<()> {
-    let recorded =
-        async || process::has(&cluster.quorate(&["get", "events"]).await?.ok()?, &[reason]);
-    cluster.wait(&format!("the Event {reason}"), recorded).await
-}
-
 async fn delete(cluster: &TestCluster, object: &str) -> Result<()> {
-    cluster.quorate(&["delete", object]).await?.ok()?;
+    cluster.ok(&["delete", object]).await?;
     let gone = async || {
         let left = cluster.containers().await?;
         ensure!(left.is_empty(), "{left:#?}");
@@ -111,62 +103,54 @@ async fn delete(cluster: &TestCluster, object: &str) -> Result<()> {
     cluster.wait("no container is left", gone).await
 }
 
-async fn a_fenced_pod_fails_over_and_never_runs_twice(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_fenced_pod_fails_over_and_never_runs_twice(cluster: &TestCluster) -> Result<()> {
     const LEASE_SECONDS: usize = 10;
-    let writer = Writer::start(&cluster, LEASE_SECONDS).await?;
+    let writer = Writer::start(cluster, LEASE_SECONDS).await?;
     let node = writer.node.as_str();
 
     // One after the other, so that neither eats into the other's lease on a busy machine.
     cluster.kill(node).await?;
     cluster.start_again(node)?;
-    let container_works = ["exec", "fenced-0", "--", "sh", "-c", ":"];
-    cluster
-        .wait("the agent is back", async || cluster.quorate(&container_works).await?.ok())
-        .await?;
+    cluster.wait("the agent is back", async || cluster.sh("fenced-0", ":").await).await?;
     cluster.kill(&cluster.leader().await?).await?;
-    writer.wait_lines(&cluster, LEASE_SECONDS * LINES_PER_SECOND).await?;
+    writer.wait_lines(cluster, LEASE_SECONDS * LINES_PER_SECOND).await?;
     ensure!(writer.turns() == 1, "an agent restart or a failover has stopped the pod");
     cluster.heal().await?;
 
     // What stops the pod now is a process that has outlived the killed agent.
     cluster.signal(node, Signal::SIGSTOP)?;
-    let explained = async || {
-        let why = cluster.quorate(&["why", "pod/fenced-0"]).await?.ok()?;
-        process::has(&why, &["is unreachable", "The pod is fenced"])
-    };
-    cluster.wait("`why` announces the replacement", explained).await?;
+    cluster.wait_prints(&["why", "pod/fenced-0"], &["is unreachable", "The pod is fenced"]).await?;
     let replaced = async || {
         let pods = cluster.pods("app=fenced").await?;
         ensure!(pods.iter().any(|pod| is_serving(pod) && node_of(pod) != node), "not moved");
         Ok(())
     };
     cluster.wait("the pod runs on the other node", replaced).await?;
-    writer.wait_lines(&cluster, 1).await?;
-    writer.is_stopped(&cluster).await?;
+    writer.wait_lines(cluster, 1).await?;
+    writer.is_stopped(cluster).await?;
 
     cluster.heal().await?;
-    wait_event(&cluster, "Fenced").await?;
-    delete(&cluster, "statefulset/fenced").await?;
+    cluster.wait_prints(&["get", "events"], &["Fenced"]).await?;
+    delete(cluster, "statefulset/fenced").await?;
     ensure!(writer.turns() == 2, "two pods have written at once: {:?}", writer.lines());
     Ok(())
 }
 
 /// The agent still reaches the leader, which must grant nothing without its followers.
-async fn a_lost_quorum_stops_a_fenced_pod(cluster: Arc<TestCluster>) -> Result<()> {
-    let writer = Writer::start(&cluster, 5).await?;
+async fn a_lost_quorum_stops_a_fenced_pod(cluster: &TestCluster) -> Result<()> {
+    let writer = Writer::start(cluster, 5).await?;
     let leader = cluster.leader().await?;
     for follower in cluster.file()?.masters.iter().filter(|master| master.name != leader) {
         cluster.signal(&follower.name, Signal::SIGSTOP)?;
     }
-    cluster.wait("the pod is killed", async || writer.is_stopped(&cluster).await).await?;
+    cluster.wait("the pod is killed", async || writer.is_stopped(cluster).await).await?;
     cluster.heal().await?;
-    wait_event(&cluster, "LeaseExpired").await?;
-    writer.wait_lines(&cluster, 1).await?;
-    delete(&cluster, "statefulset/fenced").await
+    cluster.wait_prints(&["get", "events"], &["LeaseExpired"]).await?;
+    writer.wait_lines(cluster, 1).await?;
+    delete(cluster, "statefulset/fenced").await
 }
 
-async fn status_names_a_fenced_pod_that_cannot_move(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn status_names_a_fenced_pod_that_cannot_move(cluster: &TestCluster) -> Result<()> {
     let manifest = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: bare, annotations: {{quorate.dev/fencing: 1m}}}}\n\
          spec: {{terminationGracePeriodSeconds: 1, containers: [{{name: web, image: '{WEB_IMAGE}'}}]}}\n"
@@ -177,5 +161,5 @@ async fn status_names_a_fenced_pod_that_cannot_move(cluster: Arc<TestCluster>) -
         process::has(&status, &["pod default/bare: Fencing cannot move", "no controller"])
     };
     cluster.wait("`status` warns", warned).await?;
-    delete(&cluster, "pod/bare").await
+    delete(cluster, "pod/bare").await
 }

@@ -1,14 +1,14 @@
 //! End-to-end test of `quorate image`.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, manifests};
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::pod;
 use quorate_testkit::TestCluster;
-use quorate_testkit::docker::Daemon;
+use quorate_testkit::docker::docker;
 use quorate_testkit::image::WEB_IMAGE;
 use serde_json::json;
 
@@ -18,11 +18,6 @@ pub(super) fn cases() -> Vec<Case> {
 
 pub(super) fn backup_cases() -> Vec<Case> {
     cases![lost_image_returns_from_its_backup]
-}
-
-async fn docker(args: &[&str]) -> Result<String> {
-    let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-    Daemon::default().run(&args).await
 }
 
 /// Builds an image whose `/version` is `version`, pushes it and removes it from Docker. Returns its
@@ -56,7 +51,7 @@ async fn version_in(cluster: &TestCluster, name: &str, image: &str) -> Result<St
     create(cluster, "default", name, image).await?;
     let running = cluster.wait_pods_ready(&format!("app={name}"), 1).await?.remove(0);
     ensure!(pod::container_statuses(&running).all(|it| it.image == image && it.restart_count == 0));
-    cluster.quorate(&["exec", name, "--", "cat", "/version"]).await?.ok()
+    cluster.ok(&["exec", name, "--", "cat", "/version"]).await
 }
 
 async fn refused_elsewhere(
@@ -76,30 +71,25 @@ async fn refused_elsewhere(
     cluster.wait(&format!("{name} is refused"), waits).await
 }
 
+/// A pushed image's name in a node's Docker.
+fn local_name(pinned: &str) -> String {
+    format!("quorate.invalid/default:{}", pinned.rsplit(':').next().unwrap_or_default())
+}
+
 fn blobs(store: &Path) -> Result<usize> {
     let scopes = std::fs::read_dir(store)?.filter_map(|scope| scope.ok()?.path().read_dir().ok());
     Ok(scopes.map(Iterator::count).sum())
 }
 
-async fn lost_image_returns_from_its_backup(cluster: Arc<TestCluster>) -> Result<()> {
-    cluster.build_web_image(WEB_IMAGE).await?;
+async fn lost_image_returns_from_its_backup(cluster: &TestCluster) -> Result<()> {
     let (destination, tag) = (tempfile::tempdir()?, format!("saved-{}:1", std::process::id()));
-    let (pinned, _) = push(&cluster, &tag, &tag).await?;
-    let template = json!({
-        "metadata": {"labels": {"app": "saved"}},
-        "spec": {"terminationGracePeriodSeconds": 0, "containers": [{"name": "main", "image": tag}]},
-    });
-    let stopped = json!({
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": {"namespace": "default", "name": "saved"},
-        "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "saved"}}, "template": template},
-    });
-    cluster.apply(&stopped.to_string()).await?;
+    let (pinned, _) = push(cluster, &tag, &tag).await?;
+    let pod = json!({"containers": [{"name": "main", "image": tag}]});
+    cluster.apply(&manifests::deployment("saved", 0, pod)).await?;
     let listed = cluster.quorate(&["image", "ls"]).await?;
     ensure!(listed.stderr.contains("has no backup: no destination is set"), "{listed}");
     let url = destination.path().display().to_string();
-    cluster.quorate(&["volume", "configure", &url]).await?.ok()?;
+    cluster.ok(&["volume", "configure", &url]).await?;
     let store = cluster.file()?.nodes[0].data_dir.join("images");
     let stored = blobs(&store)?;
     let is_safe = async || {
@@ -111,39 +101,33 @@ async fn lost_image_returns_from_its_backup(cluster: Arc<TestCluster>) -> Result
     cluster.wait("the image is backed up", &is_safe).await?;
 
     let snapshot = format!("{url}/state.snapshot");
-    cluster.quorate(&["snapshot", "save", &snapshot]).await?.ok()?;
-    cluster.quorate(&["image", "rm", "--force", &tag]).await?.ok()?;
+    cluster.ok(&["snapshot", "save", &snapshot]).await?;
+    cluster.ok(&["image", "rm", "--force", &tag]).await?;
     std::fs::remove_dir_all(&store)?;
-    cluster.quorate(&["restore", &snapshot, "-n", "default", "--yes"]).await?.ok()?;
+    cluster.ok(&["restore", &snapshot, "-n", "default", "--yes"]).await?;
     cluster.wait("the image is restored", &is_safe).await?;
-    ensure!(version_in(&cluster, "restored", &tag).await? == tag);
-    cluster.quorate(&["delete", "pod", "restored"]).await?.ok()?;
-    let local =
-        format!("quorate.invalid/default:{}", pinned.rsplit(':').next().unwrap_or_default());
-    docker(&["rmi", "--force", &local]).await.map(drop)
+    ensure!(version_in(cluster, "restored", &tag).await? == tag);
+    cluster.ok(&["delete", "pod", "restored"]).await?;
+    docker(&["rmi", "--force", &local_name(&pinned)]).await.map(drop)
 }
 
 async fn pushed_image_runs_only_in_its_namespace_and_survives_a_lost_disk(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    cluster.build_web_image(WEB_IMAGE).await?;
     let tag = format!("pushed-{}:1", std::process::id());
-    let (first, whole) = push(&cluster, &tag, "one").await?;
-    let (second, change) = push(&cluster, &tag, "two").await?;
+    let (first, whole) = push(cluster, &tag, "one").await?;
+    let (second, change) = push(cluster, &tag, "two").await?;
     ensure!(change < 20_000 && whole > 500_000, "sent {whole} and {change} bytes");
 
     let store = cluster.file()?.nodes[0].data_dir.join("images");
     let stored = blobs(&store)?;
     std::fs::remove_dir_all(&store)?;
-    ensure!(version_in(&cluster, "pinned", &first).await? == "one");
-    ensure!(version_in(&cluster, "tagged", &tag).await? == "two");
+    ensure!(version_in(cluster, "pinned", &first).await? == "one");
+    ensure!(version_in(cluster, "tagged", &tag).await? == "two");
     ensure!(docker(&["image", "inspect", &tag]).await.is_err(), "Docker has the user's tag");
 
-    let local_name = |pinned: &str| {
-        format!("quorate.invalid/default:{}", pinned.rsplit(':').next().unwrap_or_default())
-    };
-    refused_elsewhere(&cluster, "by-digest", &second, "ErrImageNeverPull").await?;
-    refused_elsewhere(&cluster, "by-name", &local_name(&second), "InvalidImageName").await?;
+    refused_elsewhere(cluster, "by-digest", &second, "ErrImageNeverPull").await?;
+    refused_elsewhere(cluster, "by-name", &local_name(&second), "InvalidImageName").await?;
     let repaired = async || {
         ensure!(blobs(&store)? == stored);
         Ok(())
@@ -153,22 +137,13 @@ async fn pushed_image_runs_only_in_its_namespace_and_survives_a_lost_disk(
     let refused = cluster.quorate(&["image", "rm", &tag]).await?;
     ensure!(refused.stderr.contains("is used by pod"), "{refused}");
     for namespace in ["default", "kube-public"] {
-        cluster.quorate(&["delete", "pods", "-n", namespace, "-l", "test=images"]).await?.ok()?;
+        cluster.ok(&["delete", "pods", "-n", namespace, "-l", "test=images"]).await?;
     }
-    let template = json!({
-        "metadata": {"labels": {"app": "stopped"}},
-        "spec": {"containers": [{"name": "main", "image": second}]},
-    });
-    let stopped = json!({
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": {"namespace": "default", "name": "stopped"},
-        "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "stopped"}}, "template": template},
-    });
-    cluster.apply(&stopped.to_string()).await?;
+    let pod = json!({"containers": [{"name": "main", "image": second}]});
+    cluster.apply(&manifests::deployment("stopped", 0, pod)).await?;
     cluster.quorate(&["image", "rm", &tag]).await?.fails_with(&[r#"deployment "stopped""#])?;
-    cluster.quorate(&["delete", "deployment", "stopped"]).await?.ok()?;
-    cluster.quorate(&["image", "rm", &tag]).await?.ok()?;
+    cluster.ok(&["delete", "deployment", "stopped"]).await?;
+    cluster.ok(&["image", "rm", &tag]).await?;
     ensure!(cluster.client()?.list_images("", false).await?.images.is_empty());
     docker(&["rmi", "--force", &local_name(&first), &local_name(&second)]).await.map(drop)
 }

@@ -1,16 +1,16 @@
 //! End-to-end tests of node and agent failures: pods are rescheduled, and unaffected ones stay.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, manifests};
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, name, node_of};
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{TestCluster, docker, process};
+use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 pub(super) fn cases() -> Vec<Case> {
@@ -28,20 +28,9 @@ pub(super) fn cases() -> Vec<Case> {
 
 const PORT: u16 = 30040;
 
-/// For a pod that outlives the silence of an agent which is started again, on a busy machine too.
-const TOLERATION: &str = "      tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, \
-                       effect: NoExecute, tolerationSeconds: 120}]\n";
-
-/// Waits for `replicas` ready pods, and until earlier cases' pods are removed; `more` of their spec.
-async fn deploy(cluster: &TestCluster, app: &str, replicas: usize, more: &str) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let manifest = format!(
-        "apiVersion: apps/v1\nkind: Deployment\nmetadata: {{name: {app}}}\nspec:\n  replicas: \
-         {replicas}\n  selector: {{matchLabels: {{app: {app}}}}}\n  template:\n    metadata: \
-         {{labels: {{app: {app}}}}}\n    spec:\n      terminationGracePeriodSeconds: 1\n{more}      \
-         containers: [{{name: web, image: '{WEB_IMAGE}'}}]\n"
-    );
-    cluster.apply(&manifest).await?;
+/// Waits for `replicas` ready pods, and until earlier cases' pods are removed.
+async fn deploy(cluster: &TestCluster, app: &str, replicas: usize, pod: Value) -> Result<()> {
+    cluster.apply(&manifests::deployment(app, replicas, pod)).await?;
     cluster.wait_pods_ready(&format!("app={app}"), replicas).await?;
     cluster.wait_no_leftover_containers().await
 }
@@ -50,22 +39,10 @@ async fn deploy(cluster: &TestCluster, app: &str, replicas: usize, more: &str) -
 /// that it starts.
 async fn agent_works(cluster: &TestCluster, node: &str) -> Result<()> {
     let pod = format!("probe-{node}");
-    let manifest = format!(
-        "apiVersion: v1\nkind: Pod\nmetadata: {{name: {pod}, labels: {{probe: {node}}}}}\nspec:\n  \
-         nodeSelector: {{kubernetes.io/hostname: {node}}}\n  terminationGracePeriodSeconds: 0\n  \
-         containers: [{{name: web, image: '{WEB_IMAGE}'}}]\n"
-    );
-    cluster.apply(&manifest).await?;
-    cluster.wait_pods_ready(&format!("probe={node}"), 1).await?;
-    cluster.quorate(&["delete", "pod", &pod]).await?.ok()?;
-    let selector = format!("probe={node}");
-    cluster
-        .wait("the probe is gone", async || {
-            let left = cluster.pods(&selector).await?.len();
-            ensure!(left == 0, "{left} left");
-            Ok(())
-        })
-        .await?;
+    let spec = json!({"nodeSelector": {"kubernetes.io/hostname": node}});
+    cluster.start_pod(&pod, "probe", spec).await?;
+    cluster.ok(&["delete", "pod", &pod]).await?;
+    cluster.wait_pods_ready(&format!("pod={pod}"), 0).await?;
     no_containers(cluster, &pod).await
 }
 
@@ -82,19 +59,20 @@ async fn no_containers(cluster: &TestCluster, pod: &str) -> Result<()> {
         .await
 }
 
-async fn a_restarted_agent_keeps_its_containers(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster, "kept", 4, TOLERATION).await?;
+async fn a_restarted_agent_keeps_its_containers(cluster: &TestCluster) -> Result<()> {
+    // The pods must outlive the silence of the restarting agent, on a busy machine too.
+    deploy(cluster, "kept", 4, json!({"tolerations": [manifests::unreachable_for(120)]})).await?;
     let before = cluster.containers().await?;
     ensure!(!cluster.containers_of("n1").await?.is_empty(), "nothing runs on n1");
     cluster.kill("n1").await?;
     cluster.heal().await?;
-    agent_works(&cluster, "n1").await?;
+    agent_works(cluster, "n1").await?;
     let after = cluster.containers().await?;
     ensure!(before == after, "containers before: {before:#?}\nand after: {after:#?}");
     cluster.wait_pods_ready("app=kept", 4).await.map(drop)
 }
 
-async fn a_clone_of_a_node_is_refused(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_clone_of_a_node_is_refused(cluster: &TestCluster) -> Result<()> {
     cluster.wait_no_leftover_containers().await?;
     let (file, before) = (cluster.file()?, cluster.containers().await?);
     let copy = tempfile::tempdir()?;
@@ -111,27 +89,20 @@ async fn a_clone_of_a_node_is_refused(cluster: Arc<TestCluster>) -> Result<()> {
     let refused = ["refused a second agent for node \"n1\"", "quorate delete node n1"];
     process::run(cluster.binary(), &args, &[], None).await?.fails_with(&refused)?;
     ensure!(cluster.runs("n1")?, "the first agent was displaced");
-    cluster
-        .wait("an event on the node", async || {
-            let described = cluster.quorate(&["describe", "node", "n1"]).await?.ok()?;
-            process::has(&described, &["Warning", "DuplicateNode"])
-        })
-        .await?;
-    agent_works(&cluster, "n1").await?;
+    cluster.wait_prints(&["describe", "node", "n1"], &["Warning", "DuplicateNode"]).await?;
+    agent_works(cluster, "n1").await?;
     let after = cluster.containers().await?;
     ensure!(before == after, "containers before: {before:#?}\nand after: {after:#?}");
     Ok(())
 }
 
 async fn an_agent_that_is_told_to_end_and_started_again_loses_no_pod(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    deploy(&cluster, "planned", 4, "").await?;
-    let service = format!(
-        "apiVersion: v1\nkind: Service\nmetadata: {{name: planned}}\nspec:\n  type: NodePort\n  \
-         selector: {{app: planned}}\n  ports: [{{port: 80, targetPort: 8080, nodePort: {PORT}}}]\n"
-    );
-    cluster.apply(&service).await?;
+    deploy(cluster, "planned", 4, json!({})).await?;
+    let ports = json!([{"port": 80, "targetPort": 8080, "nodePort": PORT}]);
+    let spec = json!({"type": "NodePort", "selector": {"app": "planned"}, "ports": ports});
+    cluster.apply(&manifests::service("planned", spec)).await?;
     let address = cluster.node_addresses(PORT)?[0];
     // The agent waits for it before it ends.
     let _connection = cluster
@@ -141,15 +112,15 @@ async fn an_agent_that_is_told_to_end_and_started_again_loses_no_pod(
     cluster.signal("n1", Signal::SIGTERM)?;
     cluster.wait_exited("n1").await?;
     cluster.start_again("n1")?;
-    agent_works(&cluster, "n1").await?;
+    agent_works(cluster, "n1").await?;
     let after = cluster.containers().await?;
     ensure!(before == after, "containers before: {before:#?}\nand after: {after:#?}");
     let now = cluster.wait_pods_ready("app=planned", 4).await?;
     let uid = |pod: &Pod| pod.metadata.uid.clone();
     ensure!(pods.iter().map(uid).eq(now.iter().map(uid)), "a pod was replaced");
-    cluster.quorate(&["delete", "deployment", "planned"]).await?.ok()?;
+    cluster.ok(&["delete", "deployment", "planned"]).await?;
     for pod in &pods {
-        no_containers(&cluster, name(pod)).await?;
+        no_containers(cluster, name(pod)).await?;
     }
     Ok(())
 }
@@ -175,16 +146,16 @@ spec:
     )
 }
 
-async fn a_short_outage_deletes_no_pod(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_short_outage_deletes_no_pod(cluster: &TestCluster) -> Result<()> {
     let log = tempfile::tempdir()?;
     cluster.apply(&logging_pod("bare", log.path(), "")).await?;
     cluster.wait_pods_ready("app=logging", 1).await?;
     cluster.signal("n2", Signal::SIGSTOP)?;
     let shown = cluster
         .wait("the pod is shown as lost", async || {
-            let table = cluster.quorate(&["get", "pod", "bare"]).await?.ok()?;
+            let table = cluster.ok(&["get", "pod", "bare"]).await?;
             process::has(&table, &["0/1", "NodeLost"])?;
-            let why = cluster.quorate(&["why", "pod/bare"]).await?.ok()?;
+            let why = cluster.ok(&["why", "pod/bare"]).await?;
             process::has(&why, &["Node n2 is unreachable", "evicted after 300 s"])
         })
         .await;
@@ -192,24 +163,21 @@ async fn a_short_outage_deletes_no_pod(cluster: Arc<TestCluster>) -> Result<()> 
     shown?;
     cluster.wait_pods_ready("app=logging", 1).await?;
     ensure!(!log.path().join("log").exists(), "the pod was stopped");
-    cluster.quorate(&["delete", "pod", "bare"]).await?.ok()?;
-    no_containers(&cluster, "bare").await
+    cluster.ok(&["delete", "pod", "bare"]).await?;
+    no_containers(cluster, "bare").await
 }
 
-async fn a_user_who_may_not_list_nodes_sees_that_one_is_down(
-    cluster: Arc<TestCluster>,
-) -> Result<()> {
+async fn a_user_who_may_not_list_nodes_sees_that_one_is_down(cluster: &TestCluster) -> Result<()> {
     let home = tempfile::tempdir()?;
     let dir = home.path().join("dev").display().to_string();
     let add = ["user", "add", "dev", "--role", "edit", "-n", "default", "--output-dir", &dir];
-    cluster.quorate(&add).await?.ok()?;
+    cluster.ok(&add).await?;
     let is_reported = async || {
-        let full = cluster.quorate(&["status", "--since", "1h"]).await?.ok()?;
+        let full = cluster.ok(&["status", "--since", "1h"]).await?;
         let (present, past) = full.split_once("\nHistory").unwrap_or_default();
         process::has(present, &[": degraded\n", "[NodeNotReady] node n2"])?;
         process::has(past, &["NodeNotReady", "ongoing"])?;
-        let limited =
-            cluster.quorate(&["--cluster", &dir, "status", "--since", "1h"]).await?.ok()?;
+        let limited = cluster.ok(&["--cluster", &dir, "status", "--since", "1h"]).await?;
         ensure!(!limited.contains("node n2"), "{limited}");
         process::has(&limited, &[": degraded\n", "[NodeNotReady]"])
     };
@@ -217,18 +185,18 @@ async fn a_user_who_may_not_list_nodes_sees_that_one_is_down(
     let reported = cluster.wait("both users see the failure", is_reported).await;
     cluster.signal("n2", Signal::SIGCONT)?;
     reported?;
-    cluster.quorate(&["user", "revoke", "dev"]).await?.ok()?;
+    cluster.ok(&["user", "revoke", "dev"]).await?;
     cluster.wait_ready().await
 }
 
-async fn a_shutdown_replaces_and_stops_pods_in_order(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_shutdown_replaces_and_stops_pods_in_order(cluster: &TestCluster) -> Result<()> {
     let log = tempfile::tempdir()?;
     let class =
         "apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: high}\nvalue: 9\n";
     cluster.apply(class).await?;
     cluster.apply(&logging_pod("high", log.path(), "priorityClassName: high")).await?;
     cluster.apply(&logging_pod("low", log.path(), "")).await?;
-    deploy(&cluster, "replaced", 2, "").await?;
+    deploy(cluster, "replaced", 2, json!({})).await?;
     cluster.wait_pods_ready("app=logging", 2).await?;
     let data_dir = cluster.file()?.nodes[1].data_dir.display().to_string();
     let shutdown = async |more: &[&str]| {
@@ -245,39 +213,39 @@ async fn a_shutdown_replaces_and_stops_pods_in_order(cluster: Arc<TestCluster>) 
     let events = events?;
     ensure!(events == "low hook\nlow stop eth0 lo\nhigh hook\nhigh stop eth0 lo\n", "{events}");
     cluster.wait_pods_ready("app=logging", 2).await?;
-    cluster.quorate(&["delete", "deployment", "replaced"]).await?.ok()?;
-    cluster.quorate(&["delete", "pod", "low", "high"]).await?.ok()?;
+    cluster.ok(&["delete", "deployment", "replaced"]).await?;
+    cluster.ok(&["delete", "pod", "low", "high"]).await?;
     for pod in pods.iter().map(name).chain(["low", "high"]) {
-        no_containers(&cluster, pod).await?;
+        no_containers(cluster, pod).await?;
     }
-    agent_works(&cluster, "n2").await
+    agent_works(cluster, "n2").await
 }
 
 async fn what_is_deleted_while_the_agent_is_dead_is_removed_afterwards(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    deploy(&cluster, "orphan", 2, "").await?;
+    deploy(cluster, "orphan", 2, json!({})).await?;
     let pods = cluster.pods("app=orphan").await?;
     let on_n2: Vec<String> =
         pods.iter().filter(|pod| node_of(pod) == "n2").map(|pod| name(pod).to_owned()).collect();
     ensure!(!on_n2.is_empty(), "nothing runs on n2");
     cluster.kill("n2").await?;
-    cluster.quorate(&["delete", "deployment", "orphan"]).await?.ok()?;
+    cluster.ok(&["delete", "deployment", "orphan"]).await?;
     cluster.heal().await?;
     for pod in on_n2 {
-        no_containers(&cluster, &pod).await?;
+        no_containers(cluster, &pod).await?;
     }
     Ok(())
 }
 
-async fn a_dead_nodes_pods_come_back_elsewhere(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster, "moved", 4, "").await?;
+async fn a_dead_nodes_pods_come_back_elsewhere(cluster: &TestCluster) -> Result<()> {
+    deploy(cluster, "moved", 4, json!({})).await?;
     let pods = cluster.pods("app=moved").await?;
     let survivors: Vec<String> =
         pods.iter().filter(|pod| node_of(pod) == "n1").map(|pod| name(pod).to_owned()).collect();
     ensure!(survivors.len() < 4, "nothing runs on n2");
     let on_n1 = cluster.containers_of("n1").await?;
-    forecasts_the_loss(&cluster, survivors.is_empty()).await?;
+    forecasts_the_loss(cluster, survivors.is_empty()).await?;
     cluster.kill_node("n2").await?;
     let pods = cluster
         .wait("four ready pods on n1", async || {
@@ -292,7 +260,7 @@ async fn a_dead_nodes_pods_come_back_elsewhere(cluster: Arc<TestCluster>) -> Res
     }
     let now = cluster.containers_of("n1").await?;
     ensure!(on_n1.iter().all(|c| now.contains(c)), "a container of n1 was touched");
-    let nodes = cluster.quorate(&["get", "nodes"]).await?.ok()?;
+    let nodes = cluster.ok(&["get", "nodes"]).await?;
     ensure!(nodes.contains("NotReady"), "{nodes}");
 
     // The node comes back, and removes what is no longer its own.
@@ -314,7 +282,7 @@ async fn a_dead_nodes_pods_come_back_elsewhere(cluster: Arc<TestCluster>) -> Res
 /// `whatif` says that all pods of `moved` come back without n2, and that the quorum needs masters.
 async fn forecasts_the_loss(cluster: &TestCluster, has_outage: bool) -> Result<()> {
     let output = cluster.quorate(&["whatif", "n2", "-o", "json"]).await?;
-    let forecast: serde_json::Value = serde_json::from_str(&output.stdout)?;
+    let forecast: Value = serde_json::from_str(&output.stdout)?;
     ensure!(output.code == Some(i32::from(forecast["critical"] == true)), "{output}");
     let findings = forecast["losses"][0]["findings"].as_array().into_iter().flatten();
     let own: Vec<_> = findings.filter(|it| it["object"] == "default/deployment/moved").collect();
@@ -327,11 +295,5 @@ async fn forecasts_the_loss(cluster: &TestCluster, has_outage: bool) -> Result<(
     ensure!(output.code == Some(1) && output.stdout.contains("Quorum: 0 of"), "{output}");
     let output = cluster.quorate(&["whatif", "n9"]).await?;
     ensure!(output.stderr.contains("no node or voting master is named \"n9\""), "{output}");
-    cluster
-        .wait("status shows the verdict", async || {
-            let status = cluster.quorate(&["status"]).await?.ok()?;
-            ensure!(status.contains("What if:   "), "{status}");
-            Ok(())
-        })
-        .await
+    cluster.wait_prints(&["status"], &["What if:   "]).await
 }

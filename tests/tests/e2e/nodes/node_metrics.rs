@@ -1,24 +1,20 @@
 //! End-to-end tests of what monitoring tools read from a node: log links, and the kubelet's
 //! endpoints below `nodes/proxy`, which a real Prometheus scrapes together with the masters.
 
-use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::sync::Arc;
-use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::manifests::shell;
+use crate::support::{ClusterExt as _, free_port};
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_test_programs::Kubectl;
-use quorate_test_programs::pinned;
-use quorate_testkit::image::WEB_IMAGE;
+use quorate_test_programs::prometheus::Prometheus;
+use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
-use quorate_testkit::{TestCluster, http};
 use serde_json::{Value, json};
-use tokio::process::{Child, Command};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -45,17 +41,9 @@ const ACTIVITY: &[&str] = &[
 
 /// Applies a pod that prints "hello", and waits until it is ready.
 async fn start_pod(cluster: &TestCluster, name: &str) -> Result<Pod> {
-    cluster.build_web_image(WEB_IMAGE).await?;
-    let container = json!({
-        "name": "c", "image": WEB_IMAGE, "command": ["/bin/sh", "-c", "echo hello; sleep 3600"],
-        "resources": {"limits": {"cpu": "500m", "memory": "64Mi"}},
-    });
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"pod": name}},
-        "spec": {"terminationGracePeriodSeconds": 0, "containers": [container]},
-    });
-    cluster.apply(&pod.to_string()).await?;
-    cluster.wait_pods_ready(&format!("pod={name}"), 1).await?.pop().context("no pod")
+    let mut container = shell("c", "echo hello; sleep 3600");
+    container["resources"] = json!({"limits": {"cpu": "500m", "memory": "64Mi"}});
+    cluster.start_pod(name, name, json!({"containers": [container]})).await
 }
 
 /// Lets the ServiceAccount `name` read these resources, and returns a token of it.
@@ -77,11 +65,11 @@ async fn account(kubectl: &Kubectl, name: &str, resources: &[&str]) -> Result<St
     Ok(kubectl.ok(&["create", "token", name]).await?.trim().to_owned())
 }
 
-async fn prometheus_scrapes_the_node_and_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
-    let kubectl = Kubectl::newest(&cluster).await?;
+async fn prometheus_scrapes_the_node_and_the_masters(cluster: &TestCluster) -> Result<()> {
+    let kubectl = Kubectl::newest(cluster).await?;
     let token = account(&kubectl, "prometheus", &["nodes", "nodes/proxy"]).await?;
-    let prometheus = Prometheus::start(&cluster, &token)?;
-    start_pod(&cluster, "measured").await?;
+    let prometheus = start_prometheus(cluster, &token)?;
+    start_pod(cluster, "measured").await?;
     let container = r#"namespace="default",pod="measured",container="c""#;
     let cadvisor = format!(r#"{{job="cadvisor",image!="",{container}}}"#);
     let resource = format!(r#"{{job="resource",{container}}}"#);
@@ -97,19 +85,19 @@ async fn prometheus_scrapes_the_node_and_the_masters(cluster: Arc<TestCluster>) 
         format!("container_memory_working_set_bytes{resource} > 0"),
         format!("container_cpu_usage_seconds_total{resource} > 0"),
     ] {
-        cluster.wait(&query, async || prometheus.has_one_result(&query).await).await?;
+        cluster.wait(&query, async || has_one_result(&prometheus, &query).await).await?;
     }
     for query in ACTIVITY {
-        cluster.wait(query, async || prometheus.has_one_result(query).await).await?;
+        cluster.wait(query, async || has_one_result(&prometheus, query).await).await?;
     }
     Ok(())
 }
 
 async fn every_master_serves_the_summary_to_those_who_may_read_it(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    start_pod(&cluster, "measured").await?;
-    let kubectl = Kubectl::newest(&cluster).await?;
+    start_pod(cluster, "measured").await?;
+    let kubectl = Kubectl::newest(cluster).await?;
     let kubectl = kubectl.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     let path = "/api/v1/nodes/n1:10250/proxy/stats/summary";
     for master in cluster.file()?.masters {
@@ -142,8 +130,8 @@ async fn every_master_serves_the_summary_to_those_who_may_read_it(
     Ok(())
 }
 
-async fn log_links_appear_and_disappear_with_their_pod(cluster: Arc<TestCluster>) -> Result<()> {
-    let pod = start_pod(&cluster, "talker").await?;
+async fn log_links_appear_and_disappear_with_their_pod(cluster: &TestCluster) -> Result<()> {
+    let pod = start_pod(cluster, "talker").await?;
     let uid = pod.metadata.uid.context("no uid")?;
     let statuses = pod.status.and_then(|status| status.container_statuses);
     let id = statuses.and_then(|mut all| all.pop()?.container_id).context("no container id")?;
@@ -159,7 +147,7 @@ async fn log_links_appear_and_disappear_with_their_pod(cluster: Arc<TestCluster>
         Ok(())
     };
     cluster.wait("both links lead to the log", readable).await?;
-    cluster.quorate(&["delete", "pod", "talker"]).await?.ok()?;
+    cluster.ok(&["delete", "pod", "talker"]).await?;
     let gone = async || {
         ensure!(!pod_dir.exists() && !link.is_symlink(), "a link is left");
         Ok(())
@@ -167,98 +155,55 @@ async fn log_links_appear_and_disappear_with_their_pod(cluster: Arc<TestCluster>
     cluster.wait("the links are removed", gone).await
 }
 
-/// A running Prometheus; dropping it kills it. Its log is in the cluster's directory.
-struct Prometheus {
-    _process: Child,
-    address: SocketAddr,
+/// Its log is in the cluster's directory.
+fn start_prometheus(cluster: &TestCluster, token: &str) -> Result<Prometheus> {
+    let server = cluster.file()?.masters.first().context("no master")?.url.clone();
+    let mut jobs = node_jobs(&server, &cluster.dir().join("pki/ca.crt"), token);
+    jobs.push(Prometheus::masters_job(cluster, "masters", "/metrics")?);
+    let config = json!({"global": {"scrape_interval": "2s"}, "scrape_configs": jobs});
+    Prometheus::start(&cluster.dir().join("prometheus"), free_port()?, &config)
 }
 
-impl Prometheus {
-    fn start(cluster: &TestCluster, token: &str) -> Result<Self> {
-        let program = pinned::program("prometheus")?;
-        let dir = cluster.dir().join("prometheus");
-        fs::create_dir_all(&dir)?;
-        let masters: Vec<String> =
-            cluster.file()?.masters.into_iter().map(|master| master.url).collect();
-        let pki = cluster.dir().join("pki");
-        let server = masters.first().context("no master")?;
-        let mut jobs = Self::node_jobs(server, &pki.join("ca.crt"), token);
-        jobs.push(Self::masters_job(&masters, &pki));
-        let config = json!({"global": {"scrape_interval": "2s"}, "scrape_configs": jobs});
-        fs::write(dir.join("prometheus.yml"), config.to_string())?;
-        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-        let process = Command::new(&program)
-            .arg(format!("--web.listen-address={address}"))
-            .current_dir(&dir)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(dir.join("log"))?)
-            .kill_on_drop(true)
-            .spawn()
-            .context("failed to start Prometheus")?;
-        Ok(Self { _process: process, address })
-    }
-
-    /// The usual node jobs: discovered with the role `node`, and relabelled to go through the API.
-    fn node_jobs(server: &str, ca: &Path, token: &str) -> Vec<Value> {
-        let (tls, authorization) = (json!({"ca_file": ca}), json!({"credentials": token}));
-        let job = |name: &str, path: &str| {
-            json!({
-                "job_name": name, "scheme": "https",
-                "tls_config": tls, "authorization": authorization,
-                "kubernetes_sd_configs": [{
-                    "role": "node", "api_server": server,
-                    "tls_config": tls, "authorization": authorization,
-                }],
-                "relabel_configs": [
-                    {"action": "labelmap", "regex": "__meta_kubernetes_node_label_(.+)"},
-                    {
-                        "target_label": "__address__",
-                        "replacement": server.trim_start_matches("https://"),
-                    },
-                    {
-                        "source_labels": ["__meta_kubernetes_node_name"], "regex": "(.+)",
-                        "target_label": "__metrics_path__",
-                        "replacement": format!("/api/v1/nodes/$1/proxy/{path}"),
-                    },
-                ],
-            })
-        };
-        vec![
-            job("nodes", "metrics"),
-            job("cadvisor", "metrics/cadvisor"),
-            job("resource", "metrics/resource"),
-        ]
-    }
-
-    fn masters_job(urls: &[String], pki: &Path) -> Value {
-        let targets: Vec<&str> =
-            urls.iter().map(|url| url.trim_start_matches("https://")).collect();
+/// The usual node jobs: discovered with the role `node`, and relabelled to go through the API.
+fn node_jobs(server: &str, ca: &Path, token: &str) -> Vec<Value> {
+    let (tls, authorization) = (json!({"ca_file": ca}), json!({"credentials": token}));
+    let job = |name: &str, path: &str| {
         json!({
-            "job_name": "masters", "scheme": "https", "static_configs": [{"targets": targets}],
-            "tls_config": {
-                "ca_file": pki.join("ca.crt"),
-                "cert_file": pki.join("admin.crt"),
-                "key_file": pki.join("admin.key"),
-            },
+            "job_name": name, "scheme": "https",
+            "tls_config": tls, "authorization": authorization,
+            "kubernetes_sd_configs": [{
+                "role": "node", "api_server": server,
+                "tls_config": tls, "authorization": authorization,
+            }],
+            "relabel_configs": [
+                {"action": "labelmap", "regex": "__meta_kubernetes_node_label_(.+)"},
+                {
+                    "target_label": "__address__",
+                    "replacement": server.trim_start_matches("https://"),
+                },
+                {
+                    "source_labels": ["__meta_kubernetes_node_name"], "regex": "(.+)",
+                    "target_label": "__metrics_path__",
+                    "replacement": format!("/api/v1/nodes/$1/proxy/{path}"),
+                },
+            ],
         })
-    }
+    };
+    vec![
+        job("nodes", "metrics"),
+        job("cadvisor", "metrics/cadvisor"),
+        job("resource", "metrics/resource"),
+    ]
+}
 
-    /// Fails, with the errors of the targets, unless an instant query returns exactly one series.
-    async fn has_one_result(&self, query: &str) -> Result<()> {
-        let encoded: Vec<String> = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let data = self.get(&format!("/api/v1/query?query={}", encoded.concat())).await?;
-        if data["result"].as_array().is_some_and(|series| series.len() == 1) {
-            return Ok(());
-        }
-        let targets = self.get("/api/v1/targets").await?;
-        let targets = targets["activeTargets"].as_array().context("no targets")?;
-        let errors: Vec<String> = targets.iter().map(|one| one["lastError"].to_string()).collect();
-        anyhow::bail!("result: {}; errors of the targets: [{}]", data["result"], errors.join(", "))
+/// Fails, with the errors of the targets, unless an instant query returns exactly one series.
+async fn has_one_result(prometheus: &Prometheus, query: &str) -> Result<()> {
+    let data = prometheus.query(query).await?;
+    if data["result"].as_array().is_some_and(|series| series.len() == 1) {
+        return Ok(());
     }
-
-    async fn get(&self, path: &str) -> Result<Value> {
-        let body = http::get(self.address, path, Duration::from_secs(10)).await?;
-        Ok(serde_json::from_str::<Value>(&body)?["data"].take())
-    }
+    let targets = prometheus.get("/api/v1/targets").await?;
+    let targets = targets["activeTargets"].as_array().context("no targets")?;
+    let errors: Vec<String> = targets.iter().map(|one| one["lastError"].to_string()).collect();
+    anyhow::bail!("result: {}; errors of the targets: [{}]", data["result"], errors.join(", "))
 }

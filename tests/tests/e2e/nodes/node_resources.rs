@@ -1,16 +1,16 @@
 //! End-to-end tests of a node's resources: allocatable, QoS settings and pod cgroups.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, manifests};
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use quorate_client::ListOptions;
 use quorate_objects::quantity;
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {
@@ -26,14 +26,7 @@ fn container(name: &str, resources: Value) -> Value {
            "command": ["/bin/sh", "-c", "exec busybox sleep 600"]})
 }
 
-fn pod(name: &str, app: &str, mut spec: Value) -> String {
-    spec["terminationGracePeriodSeconds"] = json!(0);
-    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": app}},
-           "spec": spec})
-    .to_string()
-}
-
-async fn allocatable_is_less_than_capacity(cluster: Arc<TestCluster>) -> Result<()> {
+async fn allocatable_is_less_than_capacity(cluster: &TestCluster) -> Result<()> {
     let nodes: Vec<Node> = cluster.client()?.list_as(&ListOptions::default()).await?;
     let status = nodes.into_iter().find_map(|node| node.status).context("no node")?;
     let (capacity, allocatable) = status.capacity.zip(status.allocatable).context("no capacity")?;
@@ -45,8 +38,7 @@ async fn allocatable_is_less_than_capacity(cluster: Arc<TestCluster>) -> Result<
     Ok(())
 }
 
-async fn qos_classes_set_cpu_weight_and_oom_score(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn qos_classes_set_cpu_weight_and_oom_score(cluster: &TestCluster) -> Result<()> {
     let classes = [
         ("best-effort", json!({})),
         ("burstable", json!({"requests": {"cpu": "100m", "memory": "16Mi"}})),
@@ -54,14 +46,14 @@ async fn qos_classes_set_cpu_weight_and_oom_score(cluster: Arc<TestCluster>) -> 
     ];
     for (name, resources) in &classes {
         let spec = json!({"containers": [container("main", resources.clone())]});
-        cluster.apply(&pod(name, "qos", spec)).await?;
+        cluster.apply(&manifests::pod(name, "qos", spec)).await?;
     }
     cluster.wait_pods_ready("app=qos", classes.len()).await?;
     let script = "busybox cat /proc/1/oom_score_adj /sys/fs/cgroup/cpu.weight \
                   /sys/fs/cgroup/cpu/cpu.shares 2>/dev/null; true";
     let mut found: Vec<(i64, i64)> = Vec::new();
     for (name, _) in classes {
-        let output = cluster.quorate(&["exec", name, "--", "sh", "-c", script]).await?.ok()?;
+        let output = cluster.sh(name, script).await?;
         let (score, weight) = output.trim().split_once('\n').with_context(|| output.clone())?;
         found.push((score.parse()?, weight.parse()?));
     }
@@ -82,14 +74,12 @@ fn find_cgroup(dir: &Path, part: &str, depth: u32) -> Option<PathBuf> {
 }
 
 async fn a_pod_cgroup_has_the_pod_level_limits_and_goes_with_its_pod(
-    cluster: Arc<TestCluster>,
+    cluster: &TestCluster,
 ) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
     let spec = json!({"resources": {"limits": {"memory": "48Mi"}},
                       "containers": [container("a", json!({})), container("b", json!({}))]});
-    cluster.apply(&pod("shared", "shared", spec)).await?;
-    let pods = cluster.wait_pods_ready("app=shared", 1).await?;
-    let uid = pods[0].metadata.uid.as_deref().context("no UID")?;
+    let pod = cluster.start_pod("shared", "shared", spec).await?;
+    let uid = pod.metadata.uid.as_deref().context("no UID")?;
     // Slices have underscores in place of the UID's dashes.
     let part = uid.rsplit('-').next().context("empty UID")?;
     let root = Path::new("/sys/fs/cgroup");
@@ -103,7 +93,7 @@ async fn a_pod_cgroup_has_the_pod_level_limits_and_goes_with_its_pod(
     ensure!(limit == 48 << 20, "memory limit: {limit}");
     let (pids, max_pids) = (read("pids", "pids.current")?, read("pids", "pids.max")?);
     ensure!(pids >= 3 && max_pids <= 32_768, "{pids} of {max_pids} processes");
-    cluster.quorate(&["delete", "pod", "shared"]).await?.ok()?;
+    cluster.ok(&["delete", "pod", "shared"]).await?;
     cluster
         .wait("the pod's cgroup is removed", async || {
             let left = find_cgroup(root, part, 4);

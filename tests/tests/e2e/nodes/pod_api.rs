@@ -1,13 +1,12 @@
 //! End-to-end tests of pod settings as containers see them, and of the `ephemeralcontainers` and
 //! `proxy` subresources.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::run;
 use serde_json::{Value, json};
 
@@ -45,7 +44,6 @@ fn pod(name: &str, mut spec: Value) -> Value {
 
 /// Runs a pod, and returns it once it is ready.
 async fn start(cluster: &TestCluster, name: &str, spec: Value) -> Result<Value> {
-    build_web_image(WEB_IMAGE).await?;
     let manifest = pod(name, spec).to_string();
     // Admission reads RuntimeClasses from a cache, which may lag.
     cluster.wait("the pod is admitted", async || cluster.apply(&manifest).await).await?;
@@ -54,7 +52,7 @@ async fn start(cluster: &TestCluster, name: &str, spec: Value) -> Result<Value> 
 }
 
 async fn exec(cluster: &TestCluster, pod: &str, name: &str, command: &[&str]) -> Result<String> {
-    cluster.quorate(&[&["exec", pod, "-c", name, "--"][..], command].concat()).await?.ok()
+    cluster.ok(&[&["exec", pod, "-c", name, "--"][..], command].concat()).await
 }
 
 /// Requests a path below the namespace `default` as the administrator. Returns the status code and
@@ -86,7 +84,7 @@ async fn send(
     Ok((code, serde_json::from_str(&text)?))
 }
 
-async fn settings_reach_the_containers(cluster: Arc<TestCluster>) -> Result<()> {
+async fn settings_reach_the_containers(cluster: &TestCluster) -> Result<()> {
     let overhead = json!({"cpu": "10m", "memory": "1Mi"});
     for manifest in [
         object("ConfigMap", "settings", "data", json!({"map-1": "plain"})),
@@ -109,11 +107,11 @@ async fn settings_reach_the_containers(cluster: Arc<TestCluster>) -> Result<()> 
         "sysctls": [{"name": "kernel.shm_rmid_forced", "value": "1"}]});
     let spec = json!({"runtimeClassName": "settings", "securityContext": security,
         "containers": [main, other]});
-    let started = start(&cluster, "settings", spec).await?;
+    let started = start(cluster, "settings", spec).await?;
     ensure!(started["spec"]["overhead"] == overhead, "{started:#}");
 
     // Without a shell, which may drop such names.
-    let env = exec(&cluster, "settings", "main", &["env"]).await?;
+    let env = exec(cluster, "settings", "main", &["env"]).await?;
     let host = started["status"]["hostIP"].as_str().context("no host IP")?;
     let mut variables = vec![format!("HOST_IPS={host}")];
     for prefix in PREFIXES {
@@ -124,45 +122,45 @@ async fn settings_reach_the_containers(cluster: Arc<TestCluster>) -> Result<()> 
     }
     let script = "id -u; id -g; cat /proc/sys/kernel/shm_rmid_forced";
     for (name, wanted) in [("main", "1001\n2002\n1\n"), ("other", "3003\n4004\n1\n")] {
-        let shown = exec(&cluster, "settings", name, &["sh", "-c", script]).await?;
+        let shown = exec(cluster, "settings", name, &["sh", "-c", script]).await?;
         ensure!(shown == wanted, "{name}: {shown}");
     }
     for kind in ["pod", "configmap", "secret", "runtimeclass"] {
-        cluster.quorate(&["delete", kind, "settings"]).await?.ok()?;
+        cluster.ok(&["delete", kind, "settings"]).await?;
     }
     Ok(())
 }
 
-async fn malformed_sysctls_are_refused(cluster: Arc<TestCluster>) -> Result<()> {
+async fn malformed_sysctls_are_refused(cluster: &TestCluster) -> Result<()> {
     let names = ["foo-", "kernel.shmmax", "safe-and-unsafe", "bar.."];
     let sysctls = names.map(|name| json!({"name": name, "value": "1"}));
     let spec = json!({"securityContext": {"sysctls": sysctls}, "containers": [container("main")]});
-    let (code, status) = send(&cluster, "POST", "pods", JSON, &pod("sysctls", spec)).await?;
+    let (code, status) = send(cluster, "POST", "pods", JSON, &pod("sysctls", spec)).await?;
     let message = status["message"].as_str().unwrap_or_default();
     let blamed = names.map(|name| message.contains(&format!("Invalid value: {name:?}")));
     ensure!(code == 422 && blamed == [true, false, false, true], "{status:#}");
     Ok(())
 }
 
-async fn ephemeral_containers_join_a_running_pod(cluster: Arc<TestCluster>) -> Result<()> {
-    start(&cluster, "debugged", json!({"containers": [container("main")]})).await?;
+async fn ephemeral_containers_join_a_running_pod(cluster: &TestCluster) -> Result<()> {
+    start(cluster, "debugged", json!({"containers": [container("main")]})).await?;
     let path = "pods/debugged/ephemeralcontainers";
-    let get = async || cluster.quorate(&["get", "pod", "debugged", "-o", "json"]).await?.json();
+    let get = async || cluster.json(&["get", "pod", "debugged"]).await;
     let patch = json!({"spec": {"ephemeralContainers": [container("first")]}});
     let strategic = "application/strategic-merge-patch+json";
-    let (code, patched) = send(&cluster, "PATCH", path, strategic, &patch).await?;
+    let (code, patched) = send(cluster, "PATCH", path, strategic, &patch).await?;
     ensure!(code == 200, "{patched:#}");
     cluster
         .wait("it runs and has logged", async || {
             let found = get().await?;
             let status = &found["status"]["ephemeralContainerStatuses"][0];
             ensure!(status["state"]["running"].is_object(), "{status:#}");
-            let log = cluster.quorate(&["logs", "debugged", "-c", "first"]).await?.ok()?;
+            let log = cluster.ok(&["logs", "debugged", "-c", "first"]).await?;
             ensure!(log.contains("started"), "{log}");
             Ok(())
         })
         .await?;
-    let echoed = exec(&cluster, "debugged", "first", &["echo", "inside"]).await?;
+    let echoed = exec(cluster, "debugged", "first", &["echo", "inside"]).await?;
     ensure!(echoed == "inside\n", "{echoed}");
 
     // Retried, because it may conflict with a status report.
@@ -171,26 +169,26 @@ async fn ephemeral_containers_join_a_running_pod(cluster: Arc<TestCluster>) -> R
             let mut found = get().await?;
             let list = found["spec"]["ephemeralContainers"].as_array_mut();
             list.context("no ephemeral containers")?.push(container("second"));
-            let (code, answer) = send(&cluster, "PUT", path, JSON, &found).await?;
+            let (code, answer) = send(cluster, "PUT", path, JSON, &found).await?;
             ensure!(code == 200, "{answer:#}");
             Ok(answer)
         })
         .await?;
     let count = updated["spec"]["ephemeralContainers"].as_array().map(Vec::len);
     ensure!(count == Some(2), "{updated:#}");
-    cluster.quorate(&["delete", "pod", "debugged"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "debugged"]).await.map(drop)
 }
 
-async fn the_proxy_forwards_every_method(cluster: Arc<TestCluster>) -> Result<()> {
+async fn the_proxy_forwards_every_method(cluster: &TestCluster) -> Result<()> {
     let spec = json!({"selector": {"app": "proxied"}, "ports": [{"port": 80, "targetPort": 8080}]});
     cluster.apply(&object("Service", "proxied", "spec", spec).to_string()).await?;
     let mut main = container("main");
     main["command"] = json!(["nc", "-ll", "-p", "8080", "-e", "/bin/sh", "-c", RESPONDER]);
     main["ports"] = json!([{"containerPort": 8080}]);
-    start(&cluster, "proxied", json!({"containers": [main]})).await?;
+    start(cluster, "proxied", json!({"containers": [main]})).await?;
     cluster
         .wait("the Service answers", async || {
-            let (code, text) = curl(&cluster, "services/proxied/proxy/", &[]).await?;
+            let (code, text) = curl(cluster, "services/proxied/proxy/", &[]).await?;
             ensure!(code == 200, "{text}");
             Ok(())
         })
@@ -199,11 +197,11 @@ async fn the_proxy_forwards_every_method(cluster: Arc<TestCluster>) -> Result<()
         for method in ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT"] {
             let flags =
                 if method == "HEAD" { vec!["--head"] } else { vec!["--include", "-X", method] };
-            let (code, head) = curl(&cluster, &format!("{base}/some/path"), &flags).await?;
+            let (code, head) = curl(cluster, &format!("{base}/some/path"), &flags).await?;
             let seen = format!("seen: {method} /some/path\r\n");
             ensure!(code == 200 && head.contains(&seen), "{method} {base}: {head}");
             // Without a path, reads are redirected to the trailing slash.
-            let (code, head) = curl(&cluster, &format!("{base}?a=b"), &flags).await?;
+            let (code, head) = curl(cluster, &format!("{base}?a=b"), &flags).await?;
             let (wanted, line) = match method {
                 "GET" | "HEAD" => (301, format!("{base}/?a=b\r\n")),
                 _ => (200, format!("seen: {method} /?a=b\r\n")),
@@ -211,5 +209,5 @@ async fn the_proxy_forwards_every_method(cluster: Arc<TestCluster>) -> Result<()
             ensure!(code == wanted && head.contains(&line), "{method} {base}: {head}");
         }
     }
-    cluster.quorate(&["delete", "service/proxied", "pod/proxied"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "service/proxied", "pod/proxied"]).await.map(drop)
 }

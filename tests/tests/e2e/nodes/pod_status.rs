@@ -1,22 +1,20 @@
 //! End-to-end tests of pod status: ended pods, and containers that are removed from Docker.
 
-use std::sync::Arc;
-
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::pod;
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![a_pruned_pod_reruns_nothing_and_ends_unready]
 }
 
-async fn a_pruned_pod_reruns_nothing_and_ends_unready(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn a_pruned_pod_reruns_nothing_and_ends_unready(cluster: &TestCluster) -> Result<()> {
     let manifest = format!(
         "apiVersion: v1
 kind: Pod
@@ -32,7 +30,7 @@ spec:
     let ready = cluster.wait_pods_ready("app=pruned", 1).await?;
     let before = ready.first().and_then(inits).context("no init container status")?;
     let id = before.first().and_then(|init| init.container_id.as_deref()).context("no id")?;
-    docker(&["rm".to_owned(), id.trim_start_matches("docker://").to_owned()]).await?;
+    docker(&["rm", id.trim_start_matches("docker://")]).await?;
 
     cluster.apply(&format!("{manifest}  activeDeadlineSeconds: 1\n")).await?;
     let failed = cluster
@@ -46,5 +44,5 @@ spec:
         .any(|main| main.state.as_ref().is_some_and(|state| state.terminated.is_some()));
     ensure!(terminated && !pod::is_ready(&failed), "{:?}", failed.status);
     ensure!(inits(&failed) == Some(before), "{:?}", failed.status);
-    cluster.quorate(&["delete", "pod", "pruned"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "pruned"]).await.map(drop)
 }

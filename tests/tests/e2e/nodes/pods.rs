@@ -1,19 +1,17 @@
 //! End-to-end tests of pod features: exec and logs, probes, hooks, sidecars, DNS, metrics, hollow nodes.
 
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, forwards_the_page};
 use anyhow::{Context, Result, ensure};
-use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod};
+use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, PodStatus};
 use quorate_client::ListOptions;
 use quorate_objects::node;
-use quorate_testkit::cluster::WAIT_TIMEOUT;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{TestCluster, http};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use quorate_testkit::TestCluster;
+use quorate_testkit::image::WEB_IMAGE;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -41,12 +39,19 @@ fn pod(name: &str, script: &str, more: &str) -> String {
     )
 }
 
-async fn status(
-    cluster: &TestCluster,
-    name: &str,
-) -> Result<k8s_openapi::api::core::v1::PodStatus> {
+async fn status(cluster: &TestCluster, name: &str) -> Result<PodStatus> {
     let pods: Vec<Pod> = cluster.pods(&format!("app={name}")).await?;
     pods.first().and_then(|pod| pod.status.clone()).context("no status")
+}
+
+async fn wait_failed(cluster: &TestCluster, name: &str, reason: &str) -> Result<()> {
+    let check = async || {
+        let status = status(cluster, name).await?;
+        ensure!(status.reason.as_deref() == Some(reason), "{status:?}");
+        ensure!(status.phase.as_deref() == Some("Failed"), "{status:?}");
+        Ok(())
+    };
+    cluster.wait(&format!("{name} has failed"), check).await
 }
 
 /// The status of the only container.
@@ -55,13 +60,12 @@ async fn container(cluster: &TestCluster, pod: &str) -> Result<ContainerStatus> 
     all.into_iter().flatten().next().context("no container")
 }
 
-fn is_ready(status: &k8s_openapi::api::core::v1::PodStatus) -> bool {
+fn is_ready(status: &PodStatus) -> bool {
     let conditions = status.conditions.iter().flatten();
     conditions.into_iter().any(|c| c.type_ == "Ready" && c.status == "True")
 }
 
-async fn exec_attach_and_copy_reach_a_container(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn exec_attach_and_copy_reach_a_container(cluster: &TestCluster) -> Result<()> {
     let script = "while true; do echo tick; sleep 0.2; done";
     cluster.apply(&pod("box", script, "")).await?;
     cluster.wait_pods_ready("app=box", 1).await?;
@@ -91,53 +95,26 @@ async fn exec_attach_and_copy_reach_a_container(cluster: Arc<TestCluster>) -> Re
     run(&["cp", "box:/no/such", "/tmp/nowhere"]).await?.fails_with(&["no such file"])?;
 
     // What attach shows, until it is interrupted.
-    let dir = cluster.dir().display().to_string();
-    let mut attach = tokio::process::Command::new(cluster.binary())
-        .args(["attach", "box", "--cluster", &dir])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
+    let mut attach = cluster.spawn(&["attach", "box"], Stdio::null())?;
     let mut shown = attach.stdout.take().context("no output")?;
     let mut buffer = [0; 4];
     let read = tokio::io::AsyncReadExt::read_exact(&mut shown, &mut buffer);
     tokio::time::timeout(Duration::from_secs(20), read).await??;
     ensure!(&buffer == b"tick", "{buffer:?}");
     attach.kill().await?;
-    cluster.quorate(&["delete", "pod", "box"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "box"]).await.map(drop)
 }
 
-async fn a_port_is_forwarded_to_what_listens_on_loopback_only(
-    cluster: Arc<TestCluster>,
-) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn a_port_is_forwarded_to_what_listens_on_loopback_only(cluster: &TestCluster) -> Result<()> {
     let script = "exec busybox httpd -f -p 127.0.0.1:8081 -h /www";
     cluster.apply(&pod("inner", script, "")).await?;
     cluster.wait_pods_ready("app=inner", 1).await?;
-    let dir = cluster.dir().display().to_string();
-    let mut forward = tokio::process::Command::new(cluster.binary())
-        .args(["port-forward", "pod/inner", ":8081", "--address", "127.0.0.1", "--cluster", &dir])
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    let mut lines = BufReader::new(forward.stdout.take().context("no output")?).lines();
-    let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no port")??;
-    let line = line.context("port-forward has ended")?;
-    let local = line.split_whitespace().find(|word| word.starts_with("127.0.0.1:"));
-    let local = local.with_context(|| line.clone())?.parse()?;
-    cluster
-        .wait("the page comes through the forwarded port", async || {
-            let page = http::get(local, "/", Duration::from_secs(5)).await?;
-            ensure!(page.contains("it works"), "{page}");
-            Ok(())
-        })
-        .await?;
-    forward.kill().await?;
-    cluster.quorate(&["delete", "pod", "inner"]).await?.ok().map(drop)
+    let forward = ["port-forward", "pod/inner", ":8081", "--address", "127.0.0.1"];
+    forwards_the_page(cluster.spawn(&forward, Stdio::null())?).await?;
+    cluster.ok(&["delete", "pod", "inner"]).await.map(drop)
 }
 
-async fn probes_drive_readiness_and_restarts(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn probes_drive_readiness_and_restarts(cluster: &TestCluster) -> Result<()> {
     // On a busy machine a program in a container takes longer than a probe's second.
     let probes = "    readinessProbe: {exec: {command: [test, -f, /tmp/ready]}, periodSeconds: 1, \
                   timeoutSeconds: 20}\n    livenessProbe: {exec: {command: [test, '!', -f, \
@@ -148,7 +125,7 @@ async fn probes_drive_readiness_and_restarts(cluster: Arc<TestCluster>) -> Resul
     cluster.apply(&(pod("probed", script, "") + probes)).await?;
     cluster
         .wait("started, and not ready", async || {
-            let status = status(&cluster, "probed").await?;
+            let status = status(cluster, "probed").await?;
             let container = status.container_statuses.iter().flatten().next();
             let container = container.context("no container")?;
             ensure!(container.started == Some(true) && !container.ready, "{container:?}");
@@ -156,22 +133,21 @@ async fn probes_drive_readiness_and_restarts(cluster: Arc<TestCluster>) -> Resul
             Ok(())
         })
         .await?;
-    cluster.quorate(&["exec", "probed", "--", "touch", "/tmp/ready"]).await?.ok()?;
+    cluster.ok(&["exec", "probed", "--", "touch", "/tmp/ready"]).await?;
     cluster.wait_pods_ready("app=probed", 1).await?;
-    let before = container(&cluster, "probed").await?.restart_count;
-    cluster.quorate(&["exec", "probed", "--", "touch", "/tmp/dead"]).await?.ok()?;
+    let before = container(cluster, "probed").await?.restart_count;
+    cluster.ok(&["exec", "probed", "--", "touch", "/tmp/dead"]).await?;
     cluster
         .wait("the container was restarted and is not ready again", async || {
-            let container = container(&cluster, "probed").await?;
+            let container = container(cluster, "probed").await?;
             ensure!(container.restart_count > before && !container.ready, "{container:?}");
             Ok(())
         })
         .await?;
-    cluster.quorate(&["delete", "pod", "probed"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "probed"]).await.map(drop)
 }
 
-async fn hooks_sidecars_and_deadlines(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn hooks_sidecars_and_deadlines(cluster: &TestCluster) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let path = folder.path().display();
     let more = format!(
@@ -191,13 +167,7 @@ async fn hooks_sidecars_and_deadlines(cluster: Arc<TestCluster>) -> Result<()> {
     let life =
         pod("life", script, &more).replace("GracePeriodSeconds: 1", "GracePeriodSeconds: 30");
     cluster.apply(&(life + hooks)).await?;
-    cluster
-        .wait("it has done its work", async || {
-            let status = status(&cluster, "life").await?;
-            ensure!(status.phase.as_deref() == Some("Succeeded"), "{status:?}");
-            Ok(())
-        })
-        .await?;
+    cluster.wait_field("pod/life", ".status.phase", "Succeeded").await?;
     cluster
         .wait("what ran beside it has ended", async || {
             let log = std::fs::read_to_string(folder.path().join("log"))?;
@@ -209,19 +179,11 @@ async fn hooks_sidecars_and_deadlines(cluster: Arc<TestCluster>) -> Result<()> {
 
     let late = "  activeDeadlineSeconds: 1\n";
     cluster.apply(&pod("late", "exec sleep 1000", late)).await?;
-    cluster
-        .wait("the deadline ends it", async || {
-            let status = status(&cluster, "late").await?;
-            ensure!(status.reason.as_deref() == Some("DeadlineExceeded"), "{status:?}");
-            ensure!(status.phase.as_deref() == Some("Failed"), "{status:?}");
-            Ok(())
-        })
-        .await?;
-    cluster.quorate(&["delete", "pod", "life", "late"]).await?.ok().map(drop)
+    wait_failed(cluster, "late", "DeadlineExceeded").await?;
+    cluster.ok(&["delete", "pod", "life", "late"]).await.map(drop)
 }
 
-async fn services_have_names_in_pods(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn services_have_names_in_pods(cluster: &TestCluster) -> Result<()> {
     let service = "apiVersion: v1\nkind: Service\nmetadata: {name: named}\nspec: {selector: {app: \
                    named}, ports: [{port: 80, targetPort: 8080}]}\n---\n";
     let script = "exec busybox httpd -f -p 8080 -h /www";
@@ -231,36 +193,33 @@ async fn services_have_names_in_pods(cluster: Arc<TestCluster>) -> Result<()> {
     cluster
         .wait("the service's name is known", async || {
             let args = ["exec", "named", "--", "nslookup", full];
-            let found = cluster.quorate(&args).await?.ok()?;
-            let service =
-                cluster.quorate(&["get", "service", "named", "-o", "json"]).await?.json()?;
+            let found = cluster.ok(&args).await?;
+            let service = cluster.json(&["get", "service", "named"]).await?;
             let address = service["spec"]["clusterIP"].as_str().context("no address")?;
             ensure!(found.contains(address), "{found}");
             Ok(())
         })
         .await?;
-    let config =
-        cluster.quorate(&["exec", "named", "--", "cat", "/etc/resolv.conf"]).await?.ok()?;
+    let config = cluster.ok(&["exec", "named", "--", "cat", "/etc/resolv.conf"]).await?;
     ensure!(config.contains("default.svc.cluster.local") && config.contains("ndots:5"), "{config}");
-    cluster.quorate(&["delete", "service/named", "pod/named"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "service/named", "pod/named"]).await.map(drop)
 }
 
-async fn what_pods_use_is_measured(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn what_pods_use_is_measured(cluster: &TestCluster) -> Result<()> {
     cluster.apply(&pod("busy", "while true; do true; done", "")).await?;
     cluster.wait_pods_ready("app=busy", 1).await?;
     cluster
         .wait("the pod's use is known", async || {
-            let shown = cluster.quorate(&["top", "pods", "--no-headers"]).await?.ok()?;
+            let shown = cluster.ok(&["top", "pods", "--no-headers"]).await?;
             let line = shown.lines().find(|line| line.starts_with("busy")).context("no line")?;
             let cpu = line.split_whitespace().nth(1).and_then(|cpu| cpu.strip_suffix('m'));
             ensure!(cpu.and_then(|cpu| cpu.parse::<u64>().ok()) > Some(20), "{line}");
-            let nodes = cluster.quorate(&["top", "nodes"]).await?.ok()?;
+            let nodes = cluster.ok(&["top", "nodes"]).await?;
             ensure!(nodes.contains("n1") && nodes.contains('%'), "{nodes}");
             Ok(())
         })
         .await?;
-    cluster.quorate(&["delete", "pod", "busy"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "busy"]).await.map(drop)
 }
 
 /// The only container's state, as JSON.
@@ -268,16 +227,20 @@ async fn state(cluster: &TestCluster, pod: &str) -> Result<serde_json::Value> {
     Ok(serde_json::to_value(container(cluster, pod).await?.state)?)
 }
 
-/// Reasons of the events about a pod.
-async fn reasons(cluster: &TestCluster, pod: &str) -> Result<Vec<String>> {
-    let events = cluster.quorate(&["get", "events", "-o", "json"]).await?.json()?;
-    let items = events["items"].as_array().context("no items")?;
-    let about = items.iter().filter(|event| event["involvedObject"]["name"] == pod);
-    Ok(about.filter_map(|event| event["reason"].as_str().map(str::to_owned)).collect())
+/// Waits until a pod has events with these reasons.
+async fn wait_events(cluster: &TestCluster, pod: &str, reasons: &[&str]) -> Result<()> {
+    let check = async || {
+        let events = cluster.json(&["get", "events"]).await?;
+        let items = events["items"].as_array().context("no items")?;
+        let about = items.iter().filter(|event| event["involvedObject"]["name"] == pod);
+        let found: Vec<&str> = about.filter_map(|event| event["reason"].as_str()).collect();
+        ensure!(reasons.iter().all(|reason| found.contains(reason)), "only {found:?}");
+        Ok(())
+    };
+    cluster.wait(&format!("{pod} has the events {reasons:?}"), check).await
 }
 
-async fn what_happens_to_a_pod_is_told(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn what_happens_to_a_pod_is_told(cluster: &TestCluster) -> Result<()> {
     let once = "  restartPolicy: Never\n";
     cluster.apply(&pod("says", "echo bye > /dev/termination-log; exit 3", once)).await?;
     let log = "    terminationMessagePolicy: FallbackToLogsOnError\n";
@@ -285,7 +248,7 @@ async fn what_happens_to_a_pod_is_told(cluster: Arc<TestCluster>) -> Result<()> 
     for (name, said) in [("says", "bye\n"), ("logs", "it broke\n")] {
         cluster
             .wait("its last words are told", async || {
-                let state = state(&cluster, name).await?;
+                let state = state(cluster, name).await?;
                 ensure!(state["terminated"]["message"] == said, "{state:#}");
                 Ok(())
             })
@@ -294,54 +257,27 @@ async fn what_happens_to_a_pod_is_told(cluster: Arc<TestCluster>) -> Result<()> 
     let probe = "    readinessProbe: {exec: {command: ['false']}, periodSeconds: 1}\n";
     cluster.apply(&(pod("fails", "exit 1", "") + probe)).await?;
     cluster.apply(&(pod("unready", "exec sleep 1000", "") + probe)).await?;
-    let expected: [(&str, &[&str]); 3] = [
-        ("says", &["Scheduled", "Pulled", "Created", "Started"]),
-        ("fails", &["Started", "BackOff"]),
-        ("unready", &["Started", "Unhealthy"]),
-    ];
-    for (name, wanted) in expected {
-        cluster
-            .wait("its events are there", async || {
-                let reasons = reasons(&cluster, name).await?;
-                for reason in wanted {
-                    ensure!(reasons.iter().any(|r| r == reason), "no {reason} in {reasons:?}");
-                }
-                Ok(())
-            })
-            .await?;
-    }
-    let shown = cluster.quorate(&["describe", "pod", "unready"]).await?.ok()?;
+    wait_events(cluster, "says", &["Scheduled", "Pulled", "Created", "Started"]).await?;
+    wait_events(cluster, "fails", &["Started", "BackOff"]).await?;
+    wait_events(cluster, "unready", &["Started", "Unhealthy"]).await?;
+    let shown = cluster.ok(&["describe", "pod", "unready"]).await?;
     ensure!(shown.contains("Readiness probe failed") && shown.contains("kubelet"), "{shown}");
-    cluster.quorate(&["delete", "pod", "unready", "fails", "says", "logs"]).await?.ok()?;
-    cluster
-        .wait("its end is told", async || {
-            let reasons = reasons(&cluster, "unready").await?;
-            ensure!(reasons.iter().any(|reason| reason == "Killing"), "{reasons:?}");
-            Ok(())
-        })
-        .await
+    cluster.ok(&["delete", "pod", "unready", "fails", "says", "logs"]).await?;
+    wait_events(cluster, "unready", &["Killing"]).await
 }
 
-async fn volumes_are_bounded_and_belong_to_their_group(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn volumes_are_bounded_and_belong_to_their_group(cluster: &TestCluster) -> Result<()> {
     let mount = "    volumeMounts: [{name: v, mountPath: /v}]\n";
     let volume = "  volumes: [{name: v, emptyDir: {sizeLimit: 64Ki}}]\n";
     let script = "seq 1 100000 > /v/file; exec sleep 1000";
     cluster.apply(&(pod("fills", script, volume) + mount)).await?;
-    cluster
-        .wait("it is evicted", async || {
-            let status = status(&cluster, "fills").await?;
-            ensure!(status.reason.as_deref() == Some("Evicted"), "{status:?}");
-            ensure!(status.phase.as_deref() == Some("Failed"), "{status:?}");
-            Ok(())
-        })
-        .await?;
+    wait_failed(cluster, "fills", "Evicted").await?;
     let security = "  securityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 2000}\n  \
                     volumes: [{name: v, emptyDir: {}}]\n";
     cluster.apply(&(pod("group", "exec sleep 1000", security) + mount)).await?;
     cluster.wait_pods_ready("app=group", 1).await?;
     let script = "touch /v/file && ls -ln /v/file && id";
-    let shown = cluster.quorate(&["exec", "group", "--", "sh", "-c", script]).await?.ok()?;
+    let shown = cluster.sh("group", script).await?;
     ensure!(shown.contains("1000     2000"), "{shown}");
     ensure!(shown.contains("uid=1000") && shown.contains("2000"), "{shown}");
 
@@ -349,7 +285,7 @@ async fn volumes_are_bounded_and_belong_to_their_group(cluster: Arc<TestCluster>
     cluster.apply(&pod("root", "exec sleep 1000", security)).await?;
     cluster
         .wait("it is refused", async || {
-            let state = state(&cluster, "root").await?;
+            let state = state(cluster, "root").await?;
             ensure!(state["waiting"]["reason"] == "CreateContainerConfigError", "{state:#}");
             let message = state["waiting"]["message"].to_string();
             ensure!(message.contains("image will run as root"), "{message}");
@@ -357,11 +293,10 @@ async fn volumes_are_bounded_and_belong_to_their_group(cluster: Arc<TestCluster>
         })
         .await?;
     let all = ["delete", "pod", "fills", "group", "root"];
-    cluster.quorate(&all).await?.ok().map(drop)
+    cluster.ok(&all).await.map(drop)
 }
 
-async fn pod_fields_are_honoured_or_block_the_start(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn pod_fields_are_honoured_or_block_the_start(cluster: &TestCluster) -> Result<()> {
     let profile = "  securityContext: {appArmorProfile: {type: Localhost, localhostProfile: no-such-profile}}\n";
     cluster.apply(&pod("confined", "exec sleep 1000", profile)).await?;
     let spec = "  hostIPC: true\n  subdomain: s\n  setHostnameAsFQDN: true\n  \
@@ -371,7 +306,7 @@ async fn pod_fields_are_honoured_or_block_the_start(cluster: Arc<TestCluster>) -
     cluster.apply(&(pod("fields", "exec sleep 1000", spec) + limit)).await?;
     cluster.wait_pods_ready("app=fields", 1).await?;
     let script = "echo $LIMIT; cat /proc/sys/kernel/hostname; ls -l /proc/self/ns/ipc";
-    let shown = cluster.quorate(&["exec", "fields", "--", "sh", "-c", script]).await?.ok()?;
+    let shown = cluster.sh("fields", script).await?;
     ensure!(shown.starts_with("64\nfields.s.default.svc.cluster.local\n"), "{shown}");
     ensure!(
         shown.contains(&*std::fs::read_link("/proc/self/ns/ipc")?.to_string_lossy()),
@@ -379,17 +314,16 @@ async fn pod_fields_are_honoured_or_block_the_start(cluster: Arc<TestCluster>) -
     );
     cluster
         .wait("the missing profile is reported", async || {
-            let status = status(&cluster, "confined").await?;
+            let status = status(cluster, "confined").await?;
             let text = serde_json::to_string(&status)?.to_lowercase();
             ensure!(text.contains("apparmor") && !is_ready(&status), "{text}");
             Ok(())
         })
         .await?;
-    cluster.quorate(&["delete", "pod", "fields", "confined"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "fields", "confined"]).await.map(drop)
 }
 
-async fn programs_in_pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn programs_in_pods_reach_the_masters(cluster: &TestCluster) -> Result<()> {
     cluster.apply(&pod("inside", "exec sleep 1000", "")).await?;
     let declines = "  automountServiceAccountToken: false\n";
     cluster.apply(&pod("outside", "exec sleep 1000", declines)).await?;
@@ -398,7 +332,7 @@ async fn programs_in_pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result
     let folder = "/var/run/secrets/kubernetes.io/serviceaccount";
     let read = async |file: &str| {
         let path = format!("{folder}/{file}");
-        cluster.quorate(&["exec", "inside", "--", "cat", &path]).await?.ok()
+        cluster.ok(&["exec", "inside", "--", "cat", &path]).await
     };
     ensure!(read("namespace").await? == "default");
     let (token, authority) = (read("token").await?, read("ca.crt").await?);
@@ -406,9 +340,9 @@ async fn programs_in_pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), authority)?;
     let script = "echo -n $KUBERNETES_SERVICE_HOST:$KUBERNETES_SERVICE_PORT";
-    let address = cluster.quorate(&["exec", "inside", "--", "sh", "-c", script]).await?.ok()?;
+    let address = cluster.sh("inside", script).await?;
     let script = "nc -w 5 $KUBERNETES_SERVICE_HOST $KUBERNETES_SERVICE_PORT </dev/null";
-    cluster.quorate(&["exec", "inside", "--", "sh", "-c", script]).await?.ok()?;
+    cluster.sh("inside", script).await?;
     // What a client library in the pod does: this address, this authority, this token.
     let list = async || -> Result<serde_json::Value> {
         let output = tokio::process::Command::new("curl")
@@ -440,7 +374,7 @@ async fn programs_in_pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result
         .await?;
     let missing = cluster.quorate(&["exec", "outside", "--", "ls", folder]).await?;
     ensure!(missing.code != Some(0), "{missing}");
-    cluster.quorate(&["delete", "pod", "inside", "outside"]).await?.ok()?;
+    cluster.ok(&["delete", "pod", "inside", "outside"]).await?;
     // The token ends with its pod.
     cluster
         .wait("the token is worth nothing", async || {
@@ -451,9 +385,8 @@ async fn programs_in_pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result
         .await
 }
 
-async fn hollow_nodes_carry_pods_without_containers(cluster: Arc<TestCluster>) -> Result<()> {
-    let file = cluster.file()?;
-    let urls: Vec<String> = file.masters.iter().map(|master| master.url.clone()).collect();
+async fn hollow_nodes_carry_pods_without_containers(cluster: &TestCluster) -> Result<()> {
+    let urls = cluster.file()?.urls();
     // One process speaks for fifty nodes: it needs an administrator's certificate.
     let (pki, tls) = (cluster.dir().join("pki"), tempfile::tempdir()?);
     for (from, to) in [("ca.crt", "ca.crt"), ("admin.crt", "node.crt"), ("admin.key", "node.key")] {
@@ -466,21 +399,17 @@ async fn hollow_nodes_carry_pods_without_containers(cluster: Arc<TestCluster>) -
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .spawn()?;
-    let ready = async || {
+    let ready = async |wanted: usize| {
         let nodes: Vec<Node> = cluster.client()?.list_as(&ListOptions::default()).await?;
         let hollow = nodes.iter().filter(|node| {
             let name = node.metadata.name.as_deref().unwrap_or_default();
             name.starts_with("h-") && node::is_ready(node)
         });
-        Ok::<_, anyhow::Error>(hollow.count())
+        let count = hollow.count();
+        ensure!(count == wanted, "{count}");
+        Ok(())
     };
-    cluster
-        .wait("fifty hollow nodes are ready", async || {
-            let count = ready().await?;
-            ensure!(count == 50, "{count}");
-            Ok(())
-        })
-        .await?;
+    cluster.wait("fifty hollow nodes are ready", async || ready(50).await).await?;
     let manifest = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: many}\nspec:\n  \
                     replicas: 200\n  selector: {matchLabels: {app: many}}\n  template:\n    \
                     metadata: {labels: {app: many}, annotations: {quorate.dev/hollow-ready-after: \
@@ -490,20 +419,8 @@ async fn hollow_nodes_carry_pods_without_containers(cluster: Arc<TestCluster>) -
     cluster.wait_pods_ready("app=many", 200).await?;
     let containers = cluster.containers().await?;
     ensure!(containers.iter().all(|c| !c.name.contains("many")), "a hollow pod has a container");
-    cluster.quorate(&["delete", "deployment", "many"]).await?.ok()?;
-    cluster
-        .wait("its pods are gone", async || {
-            let left = cluster.pods("app=many").await?.len();
-            ensure!(left == 0, "{left}");
-            Ok(())
-        })
-        .await?;
+    cluster.ok(&["delete", "deployment", "many"]).await?;
+    cluster.wait_pods_ready("app=many", 0).await?;
     agent.kill().await?;
-    cluster
-        .wait("with their process, the nodes are not ready", async || {
-            let count = ready().await?;
-            ensure!(count == 0, "{count}");
-            Ok(())
-        })
-        .await
+    cluster.wait("without their process, no node is ready", async || ready(0).await).await
 }

@@ -2,13 +2,13 @@
 //! a volume that has lost its data.
 
 use std::ffi::OsStr;
-use std::sync::Arc;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::{ClusterExt as _, manifests};
 use anyhow::{Result, ensure};
 use quorate_testkit::cluster::node_of;
-use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{TestCluster, process};
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ pub(super) fn cases() -> Vec<Case> {
     cases![a_backup_survives_its_node]
 }
 
-fn stateful_set() -> Value {
+fn stateful_set() -> String {
     let container = json!({
         "name": "main", "image": WEB_IMAGE, "command": ["sh", "-c", WRITER],
         "livenessProbe": {
@@ -36,28 +36,20 @@ fn stateful_set() -> Value {
         ],
     });
     let size = json!({"requests": {"storage": "1Gi"}});
-    json!({
-        "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "ledger"},
-        "spec": {
-            "serviceName": "ledger", "selector": {"matchLabels": {"app": "ledger"}},
-            "template": {
-                "metadata": {"labels": {"app": "ledger"}},
-                "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]},
-            },
-            "volumeClaimTemplates": [{
-                "metadata": {"name": "data", "annotations": {"backup.quorate.dev/keep": "last=1"}},
-                "spec": {"accessModes": ["ReadWriteOnce"], "resources": size},
-            }],
-        },
-    })
+    let claim = json!({
+        "metadata": {"name": "data", "annotations": {"backup.quorate.dev/keep": "last=1"}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": size},
+    });
+    let spec = json!({"serviceName": "ledger", "volumeClaimTemplates": [claim]});
+    manifests::workload("StatefulSet", "ledger", spec, json!({"containers": [container]}))
 }
 
 async fn shell(cluster: &TestCluster, script: &str) -> Result<String> {
-    cluster.quorate(&["exec", "ledger-0", "--", "sh", "-c", script]).await?.ok()
+    cluster.sh("ledger-0", script).await
 }
 
 async fn status(cluster: &TestCluster) -> Result<Value> {
-    let listed = cluster.quorate(&["volume", "list", CLAIM, "-o", "json"]).await?.json()?;
+    let listed = cluster.json(&["volume", "list", CLAIM]).await?;
     Ok(listed[0]["status"].clone())
 }
 
@@ -67,40 +59,39 @@ async fn expect_backups(cluster: &TestCluster, count: usize) -> Result<()> {
     Ok(())
 }
 
-async fn a_backup_survives_its_node(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
+async fn a_backup_survives_its_node(cluster: &TestCluster) -> Result<()> {
     let destination = tempfile::tempdir()?;
     let url = destination.path().display().to_string();
-    cluster.quorate(&["volume", "configure", &url]).await?.ok()?;
-    cluster.apply(&stateful_set().to_string()).await?;
+    cluster.ok(&["volume", "configure", &url]).await?;
+    cluster.apply(&stateful_set()).await?;
     let pods = cluster.wait_pods_ready("app=ledger", 1).await?;
     let node = node_of(&pods[0]);
     let fill = "cd /data; echo first > rows; busybox ln -s /etc link; busybox chown 70:71 . rows; \
                 busybox chmod 750 .; touch /tmp/write";
-    shell(&cluster, fill).await?;
-    cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
-    let status = status(&cluster).await?;
+    shell(cluster, fill).await?;
+    cluster.ok(&["volume", "backup", CLAIM]).await?;
+    let status = status(cluster).await?;
     ensure!(status["lastVerified"].is_string() && status["offCluster"] == false, "{status}");
     // The writer was paused, and its probe did not restart it.
     ensure!(status["backups"][0]["changed"] == false, "{status}");
-    shell(&cluster, "rm /tmp/write").await?;
+    shell(cluster, "rm /tmp/write").await?;
 
-    shell(&cluster, "echo second >> /data/rows; touch /tmp/refuse").await?;
+    shell(cluster, "echo second >> /data/rows; touch /tmp/refuse").await?;
     let refused = cluster.quorate(&["volume", "backup", CLAIM]).await?;
     ensure!(refused.stderr.contains("QUORATE_BACKUP_PRE of container main failed"), "{refused}");
-    shell(&cluster, "test ! -e /data/frozen && rm /tmp/refuse").await?;
-    crash_during_a_backup(&cluster, node).await?;
-    expect_backups(&cluster, 1).await?;
+    shell(cluster, "test ! -e /data/frozen && rm /tmp/refuse").await?;
+    crash_during_a_backup(cluster, node).await?;
+    expect_backups(cluster, 1).await?;
 
-    let password = cluster.quorate(&["volume", "password", CLAIM]).await?.ok()?;
+    let password = cluster.ok(&["volume", "password", CLAIM]).await?;
     let repository = format!("{url}/default/{CLAIM}");
     let dump = ["--no-cache", "--repo", &repository, "dump", "latest", "/rows"];
     let env = [("RESTIC_PASSWORD", OsStr::new(password.trim()))];
     let rows = process::run("restic", &dump, &env, None).await?.ok()?;
     ensure!(rows == "first\nsecond\n", "{rows}");
 
-    restore_elsewhere(&cluster, node).await?;
-    lose_the_data(&cluster).await
+    restore_elsewhere(cluster, node).await?;
+    lose_the_data(cluster).await
 }
 
 /// The next agent runs the post hook, and then makes the backup.
@@ -120,11 +111,11 @@ async fn crash_during_a_backup(cluster: &TestCluster, node: &str) -> Result<()> 
 async fn restore_elsewhere(cluster: &TestCluster, old_node: &str) -> Result<()> {
     cluster.kill_node(old_node).await?;
     let lost = ["wait", &format!("node/{old_node}"), "--for=condition=Ready=Unknown"];
-    cluster.quorate(&lost).await?.ok()?;
+    cluster.ok(&lost).await?;
     let new_node = if old_node == "n1" { "n2" } else { "n1" };
     let unconfirmed = cluster.quorate(&["volume", "restore", CLAIM, "--node", new_node]).await?;
     ensure!(unconfirmed.stderr.contains("confirm with --yes"), "{unconfirmed}");
-    cluster.quorate(&["volume", "restore", CLAIM, "--node", new_node, "--yes"]).await?.ok()?;
+    cluster.ok(&["volume", "restore", CLAIM, "--node", new_node, "--yes"]).await?;
     let pods = cluster.wait_pods_ready("app=ledger", 1).await?;
     ensure!(node_of(&pods[0]) == new_node);
     let read = "cd /data; cat rows; busybox readlink link; busybox stat -c '%u:%g %a' .; ls -A";
@@ -143,31 +134,31 @@ async fn lose_the_data(cluster: &TestCluster) -> Result<()> {
 
     // Without a running pod, a holder pod mounts the volume.
     shell(cluster, "echo other > /data/rows").await?;
-    cluster.quorate(&["scale", "statefulset/ledger", "--replicas", "0"]).await?.ok()?;
+    cluster.ok(&["scale", "statefulset/ledger", "--replicas", "0"]).await?;
     cluster.wait_pods_ready("app=ledger", 0).await?;
-    cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
+    cluster.ok(&["volume", "backup", CLAIM]).await?;
     expect_backups(cluster, 2).await?;
     // The backups outlive the PVC, and the next volume of that name is unrelated to them.
-    cluster.quorate(&["delete", "pvc", CLAIM]).await?.ok()?;
+    cluster.ok(&["delete", "pvc", CLAIM]).await?;
     expect_backups(cluster, 2).await?;
-    cluster.quorate(&["scale", "statefulset/ledger", "--replicas", "1"]).await?.ok()?;
+    cluster.ok(&["scale", "statefulset/ledger", "--replicas", "1"]).await?;
     cluster.wait_pods_ready("app=ledger", 1).await?;
     shell(cluster, "echo fresh > /data/rows").await?;
-    cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
+    cluster.ok(&["volume", "backup", CLAIM]).await?;
     let refused = cluster.quorate(&["volume", "restore", CLAIM, "--yes"]).await?;
     ensure!(refused.stderr.contains("backups of unrelated volumes"), "{refused}");
-    let kept = cluster.quorate(&["volume", "prune", "--yes"]).await?.ok()?;
+    let kept = cluster.ok(&["volume", "prune", "--yes"]).await?;
     ensure!(kept.contains("keep: it may be the last copy"), "{kept}");
     for (choice, rows) in
         [(format!("--backup={good}"), "first\nsecond\n"), ("--undo".to_owned(), "fresh\n")]
     {
-        cluster.quorate(&["volume", "restore", CLAIM, &choice, "--yes"]).await?.ok()?;
+        cluster.ok(&["volume", "restore", CLAIM, &choice, "--yes"]).await?;
         let has_rows = async || {
             ensure!(shell(cluster, "cat /data/rows").await? == rows);
             Ok(())
         };
         cluster.wait("the pod has those rows", has_rows).await?;
     }
-    cluster.quorate(&["volume", "prune", CLAIM, "--yes"]).await?.ok()?;
+    cluster.ok(&["volume", "prune", CLAIM, "--yes"]).await?;
     expect_backups(cluster, 1).await
 }

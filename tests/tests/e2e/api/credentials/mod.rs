@@ -14,12 +14,14 @@ use quorate_testkit::{Options, TestCluster};
 use endpoints::{Endpoint, Outcome};
 use identity::Identity;
 
+use crate::support::ClusterExt as _;
+
 fn installed() -> Options {
     Options { installed: true, masters: 3, nodes: 1, ..Options::default() }
 }
 
 async fn quorate(cluster: &TestCluster, line: &str) -> Result<String> {
-    cluster.quorate(&line.split_whitespace().collect::<Vec<_>>()).await?.ok()
+    cluster.ok(&line.split_whitespace().collect::<Vec<_>>()).await
 }
 
 /// A credential that is valid until a command revokes it.
@@ -34,11 +36,7 @@ async fn revocable(cluster: &TestCluster) -> Result<Vec<Revocable>> {
     let jane = dir.join("jane");
     let add = format!("user add jane --role cluster-admin --output-dir {}", jane.display());
     quorate(cluster, &add).await?;
-    cluster
-        .apply(
-            "{\"apiVersion\": \"v1\", \"kind\": \"ServiceAccount\", \"metadata\": {\"name\": \"robot\"}}",
-        )
-        .await?;
+    cluster.apply("{apiVersion: v1, kind: ServiceAccount, metadata: {name: robot}}").await?;
     let token = Identity::of_account(&pki, &cluster.file()?.masters[0].url, "robot").await?;
     let rows = [
         ("revoked user", Identity::read(&jane.join("pki"), "admin")?, "user revoke jane"),
@@ -116,11 +114,7 @@ async fn revoked_expired_and_foreign_credentials_open_nothing() -> Result<()> {
 async fn short_lived_certificates_renew_under_load() -> Result<()> {
     let cluster = TestCluster::start(installed()).await?;
     for name in ["m1", "m2", "m3"] {
-        let command = cluster.command_of(name)?;
-        let args = command.iter().map(String::as_str).chain(["--certificate-lifetime=12s"]);
-        cluster.remember_command(name, args);
-        cluster.kill(name).await?;
-        cluster.start_again(name)?;
+        cluster.restart_with(name, &["--certificate-lifetime=12s"]).await?;
         cluster.wait_ready().await?;
     }
     // A rotation replaces the certificates of `init` and `join` with ones of that lifetime.

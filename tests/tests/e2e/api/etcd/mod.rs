@@ -6,7 +6,6 @@ mod rust_client;
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
@@ -49,8 +48,7 @@ pub(super) fn cases() -> Vec<Case> {
 
 /// All masters, as etcdctl wants them.
 fn endpoints(cluster: &TestCluster) -> Result<String> {
-    let masters = cluster.file()?.masters;
-    Ok(masters.into_iter().map(|master| master.url).collect::<Vec<_>>().join(","))
+    Ok(cluster.file()?.urls().join(","))
 }
 
 async fn etcdctl(cluster: &TestCluster, args: &[&str]) -> Result<Output> {
@@ -143,59 +141,59 @@ impl Running {
     }
 }
 
-async fn keys_come_and_go(cluster: Arc<TestCluster>) -> Result<()> {
-    ensure!(ok(&cluster, &["put", "k/a", "1"]).await? == "OK\n");
-    ok(&cluster, &["put", "k/b", "2"]).await?;
-    let replaced = ok(&cluster, &["put", "k/a", "3", "--prev-kv"]).await?;
+async fn keys_come_and_go(cluster: &TestCluster) -> Result<()> {
+    ensure!(ok(cluster, &["put", "k/a", "1"]).await? == "OK\n");
+    ok(cluster, &["put", "k/b", "2"]).await?;
+    let replaced = ok(cluster, &["put", "k/a", "3", "--prev-kv"]).await?;
     ensure!(lines(&replaced) == ["OK", "k/a", "1"], "{replaced}");
-    let all = ok(&cluster, &["get", "--prefix", "k/"]).await?;
+    let all = ok(cluster, &["get", "--prefix", "k/"]).await?;
     ensure!(lines(&all) == ["k/a", "3", "k/b", "2"], "{all}");
     let descending = ok(
-        &cluster,
+        cluster,
         &["get", "--prefix", "k/", "--order", "DESCEND", "--keys-only", "--limit", "1"],
     );
     ensure!(lines(&descending.await?)[0] == "k/b");
-    let first = json(&cluster, &["get", "k/a"]).await?["kvs"][0]["create_revision"].to_string();
-    let old = ok(&cluster, &["get", "k/a", "--rev", &first, "--consistency", "s"]).await?;
+    let first = json(cluster, &["get", "k/a"]).await?["kvs"][0]["create_revision"].to_string();
+    let old = ok(cluster, &["get", "k/a", "--rev", &first, "--consistency", "s"]).await?;
     ensure!(lines(&old) == ["k/a", "1"], "at revision {first}: {old}");
-    let deleted = ok(&cluster, &["del", "--prefix", "k/", "--prev-kv"]).await?;
+    let deleted = ok(cluster, &["del", "--prefix", "k/", "--prev-kv"]).await?;
     ensure!(lines(&deleted) == ["2", "k/a", "3", "k/b", "2"], "{deleted}");
-    ensure!(ok(&cluster, &["get", "--prefix", "k/"]).await?.is_empty());
-    etcdctl(&cluster, &["put", "", "x"]).await?.fails_with(&["key is not provided"]).map(drop)
+    ensure!(ok(cluster, &["get", "--prefix", "k/"]).await?.is_empty());
+    etcdctl(cluster, &["put", "", "x"]).await?.fails_with(&["key is not provided"]).map(drop)
 }
 
-async fn transactions_choose_their_branch(cluster: Arc<TestCluster>) -> Result<()> {
-    ok(&cluster, &["put", "t", "old"]).await?;
+async fn transactions_choose_their_branch(cluster: &TestCluster) -> Result<()> {
+    ok(cluster, &["put", "t", "old"]).await?;
     let txn = "value(\"t\") = \"old\"\nversion(\"t\") = \"1\"\n\nput t new\nget t\n\nget t\n\n";
-    let first = etcdctl_with(&cluster, &["txn"], Some(txn)).await?.ok()?;
+    let first = etcdctl_with(cluster, &["txn"], Some(txn)).await?.ok()?;
     ensure!(lines(&first) == ["SUCCESS", "", "OK", "", "t", "new"], "{first}");
-    let second = etcdctl_with(&cluster, &["txn"], Some(txn)).await?.ok()?;
+    let second = etcdctl_with(cluster, &["txn"], Some(txn)).await?.ok()?;
     ensure!(lines(&second) == ["FAILURE", "", "t", "new"], "{second}");
     let twice = "\nput t a\nput t b\n\n\n";
-    let refused = etcdctl_with(&cluster, &["txn"], Some(twice)).await?;
+    let refused = etcdctl_with(cluster, &["txn"], Some(twice)).await?;
     refused.fails_with(&["duplicate key given in txn request"]).map(drop)
 }
 
-async fn watches_see_changes_from_any_revision(cluster: Arc<TestCluster>) -> Result<()> {
-    ok(&cluster, &["put", "w/a", "1"]).await?;
-    let start = revision(&cluster).await?.to_string();
-    ok(&cluster, &["put", "w/b", "2"]).await?;
+async fn watches_see_changes_from_any_revision(cluster: &TestCluster) -> Result<()> {
+    ok(cluster, &["put", "w/a", "1"]).await?;
+    let start = revision(cluster).await?.to_string();
+    ok(cluster, &["put", "w/b", "2"]).await?;
     let mut watch =
-        Running::start(&cluster, &["watch", "--prefix", "w/", "--rev", &start, "--prev-kv"])?;
+        Running::start(cluster, &["watch", "--prefix", "w/", "--rev", &start, "--prev-kv"])?;
     watch.expect(&["PUT", "w/a", "1", "PUT", "w/b", "2"]).await?;
-    ok(&cluster, &["put", "w/a", "3"]).await?;
+    ok(cluster, &["put", "w/a", "3"]).await?;
     watch.expect(&["PUT", "w/a", "1", "w/a", "3"]).await?;
-    ok(&cluster, &["del", "w/b"]).await?;
+    ok(cluster, &["del", "w/b"]).await?;
     watch.expect(&["DELETE", "w/b", "2", "w/b", ""]).await?;
 
     // Many watches on one stream.
-    let mut many = Running::start(&cluster, &["watch", "-i"])?;
+    let mut many = Running::start(cluster, &["watch", "-i"])?;
     many.stdin.write_all(b"watch m/a\nwatch m/b\nprogress\n").await?;
     let progress = many.line().await?;
     ensure!(progress.starts_with("progress notify:"), "{progress}");
-    ok(&cluster, &["put", "m/b", "x"]).await?;
+    ok(cluster, &["put", "m/b", "x"]).await?;
     many.expect(&["PUT", "m/b", "x"]).await?;
-    ok(&cluster, &["put", "m/a", "y"]).await?;
+    ok(cluster, &["put", "m/a", "y"]).await?;
     many.expect(&["PUT", "m/a", "y"]).await
 }
 
@@ -204,43 +202,43 @@ fn lease_id(text: &str) -> Result<&str> {
     text.split_whitespace().nth(1).with_context(|| format!("no lease in {text:?}"))
 }
 
-async fn leases_take_their_keys_along(cluster: Arc<TestCluster>) -> Result<()> {
-    let granted = ok(&cluster, &["lease", "grant", "300"]).await?;
+async fn leases_take_their_keys_along(cluster: &TestCluster) -> Result<()> {
+    let granted = ok(cluster, &["lease", "grant", "300"]).await?;
     let lease = lease_id(&granted)?;
-    ok(&cluster, &["put", "l/a", "1", "--lease", lease]).await?;
-    let seen = ok(&cluster, &["lease", "timetolive", lease, "--keys"]).await?;
+    ok(cluster, &["put", "l/a", "1", "--lease", lease]).await?;
+    let seen = ok(cluster, &["lease", "timetolive", lease, "--keys"]).await?;
     ensure!(seen.contains("granted with TTL(300s)") && seen.contains("[l/a]"), "{seen}");
-    let list = ok(&cluster, &["lease", "list"]).await?;
+    let list = ok(cluster, &["lease", "list"]).await?;
     ensure!(list.contains(lease), "{list}");
-    let kept = ok(&cluster, &["lease", "keep-alive", "--once", lease]).await?;
+    let kept = ok(cluster, &["lease", "keep-alive", "--once", lease]).await?;
     ensure!(kept.contains("keepalived with TTL(300)"), "{kept}");
-    ok(&cluster, &["lease", "revoke", lease]).await?;
-    ensure!(ok(&cluster, &["get", "l/a"]).await?.is_empty(), "the key outlived its lease");
-    let gone = ok(&cluster, &["lease", "timetolive", lease]).await?;
+    ok(cluster, &["lease", "revoke", lease]).await?;
+    ensure!(ok(cluster, &["get", "l/a"]).await?.is_empty(), "the key outlived its lease");
+    let gone = ok(cluster, &["lease", "timetolive", lease]).await?;
     ensure!(gone.contains("already expired"), "{gone}");
-    etcdctl(&cluster, &["put", "l/a", "1", "--lease", lease])
+    etcdctl(cluster, &["put", "l/a", "1", "--lease", lease])
         .await?
         .fails_with(&["requested lease not found"])?;
 
     // Long enough for the start of one more etcdctl.
-    let short = ok(&cluster, &["lease", "grant", "5"]).await?;
-    ok(&cluster, &["put", "l/b", "1", "--lease", lease_id(&short)?]).await?;
+    let short = ok(cluster, &["lease", "grant", "5"]).await?;
+    ok(cluster, &["put", "l/b", "1", "--lease", lease_id(&short)?]).await?;
     cluster
         .wait("the end of a lease that nobody keeps alive", async || {
-            ensure!(ok(&cluster, &["get", "l/b"]).await?.is_empty(), "l/b is still there");
+            ensure!(ok(cluster, &["get", "l/b"]).await?.is_empty(), "l/b is still there");
             Ok(())
         })
         .await
 }
 
-async fn locks_and_elections_have_one_holder(cluster: Arc<TestCluster>) -> Result<()> {
-    let mut first = Running::start(&cluster, &["lock", "mutex"])?;
+async fn locks_and_elections_have_one_holder(cluster: &TestCluster) -> Result<()> {
+    let mut first = Running::start(cluster, &["lock", "mutex"])?;
     let key = first.line().await?;
     ensure!(key.starts_with("mutex/"), "{key}");
-    let mut second = Running::start(&cluster, &["lock", "mutex"])?;
+    let mut second = Running::start(cluster, &["lock", "mutex"])?;
     cluster
         .wait("a second one in the queue", async || {
-            let all = ok(&cluster, &["get", "--prefix", "mutex/", "--keys-only"]).await?;
+            let all = ok(cluster, &["get", "--prefix", "mutex/", "--keys-only"]).await?;
             ensure!(all.split_whitespace().count() == 2, "{all}");
             Ok(())
         })
@@ -252,21 +250,21 @@ async fn locks_and_elections_have_one_holder(cluster: Arc<TestCluster>) -> Resul
     ensure!(next.starts_with("mutex/") && next != key, "{next}");
     second.interrupt().await?;
 
-    let mut leader = Running::start(&cluster, &["elect", "post", "me"])?;
+    let mut leader = Running::start(cluster, &["elect", "post", "me"])?;
     let key = leader.line().await?;
     ensure!(key.starts_with("post/") && leader.line().await? == "me", "{key}");
-    let mut observer = Running::start(&cluster, &["elect", "-l", "post"])?;
+    let mut observer = Running::start(cluster, &["elect", "-l", "post"])?;
     observer.expect(&[&key, "me"]).await?;
     leader.interrupt().await
 }
 
-async fn members_status_and_hashes_agree(cluster: Arc<TestCluster>) -> Result<()> {
-    let list = ok(&cluster, &["member", "list"]).await?;
+async fn members_status_and_hashes_agree(cluster: &TestCluster) -> Result<()> {
+    let list = ok(cluster, &["member", "list"]).await?;
     ensure!(lines(&list).len() == 3 && list.matches("started").count() == 3, "{list}");
-    let health = etcdctl(&cluster, &["endpoint", "health"]).await?;
+    let health = etcdctl(cluster, &["endpoint", "health"]).await?;
     let health = format!("{}{}", health.stdout, health.stderr);
     ensure!(health.matches("is healthy").count() == 3, "{health}");
-    let status = json(&cluster, &["endpoint", "status"]).await?;
+    let status = json(cluster, &["endpoint", "status"]).await?;
     let all = status.as_array().context("a list of three")?;
     let leaders: Vec<_> = all.iter().map(|one| &one["Status"]["leader"]).collect();
     ensure!(
@@ -274,11 +272,11 @@ async fn members_status_and_hashes_agree(cluster: Arc<TestCluster>) -> Result<()
         "{status}"
     );
     ensure!(leaders[0] == leaders[1] && leaders[1] == leaders[2], "{status}");
-    ok(&cluster, &["put", "h", "1"]).await?;
-    let at = revision(&cluster).await?.to_string();
+    ok(cluster, &["put", "h", "1"]).await?;
+    let at = revision(cluster).await?.to_string();
     cluster
         .wait("equal hashes", async || {
-            let hashes = json(&cluster, &["endpoint", "hashkv", "--rev", &at]).await?;
+            let hashes = json(cluster, &["endpoint", "hashkv", "--rev", &at]).await?;
             let all: Vec<_> =
                 hashes.as_array().into_iter().flatten().map(|one| &one["HashKV"]["hash"]).collect();
             ensure!(all.len() == 3 && all[0] == all[1] && all[1] == all[2], "{hashes}");
@@ -288,44 +286,44 @@ async fn members_status_and_hashes_agree(cluster: Arc<TestCluster>) -> Result<()
     let leader = cluster.leader().await?;
     let other =
         cluster.file()?.masters.into_iter().find(|m| m.name != leader).context("another")?;
-    let members = json(&cluster, &["member", "list"]).await?;
+    let members = json(cluster, &["member", "list"]).await?;
     let id = members["members"].as_array().into_iter().flatten().find(|m| m["name"] == other.name);
     let id = id.and_then(|m| m["ID"].as_u64()).context("its id")?;
-    let moved = ok(&cluster, &["move-leader", &format!("{id:x}")]).await?;
+    let moved = ok(cluster, &["move-leader", &format!("{id:x}")]).await?;
     ensure!(moved.contains("Leadership transferred"), "{moved}");
     cluster.wait_leader(&leader).await.map(drop)
 }
 
-async fn compaction_forgets_and_says_so(cluster: Arc<TestCluster>) -> Result<()> {
+async fn compaction_forgets_and_says_so(cluster: &TestCluster) -> Result<()> {
     for value in ["1", "2", "3"] {
-        ok(&cluster, &["put", "c", value]).await?;
+        ok(cluster, &["put", "c", value]).await?;
     }
-    let now = revision(&cluster).await?;
+    let now = revision(cluster).await?;
     let (text, old) = (now.to_string(), (now - 1).to_string());
-    let done = ok(&cluster, &["compact", &text, "--physical"]).await?;
+    let done = ok(cluster, &["compact", &text, "--physical"]).await?;
     ensure!(done.contains(&format!("compacted revision {now}")), "{done}");
-    let gone = etcdctl(&cluster, &["get", "c", "--rev", &old]).await?;
+    let gone = etcdctl(cluster, &["get", "c", "--rev", &old]).await?;
     gone.fails_with(&["required revision has been compacted"])?;
-    let again = etcdctl(&cluster, &["compact", &text]).await?;
+    let again = etcdctl(cluster, &["compact", &text]).await?;
     again.fails_with(&["required revision has been compacted"])?;
-    let future = etcdctl(&cluster, &["compact", "999999"]).await?;
+    let future = etcdctl(cluster, &["compact", "999999"]).await?;
     future.fails_with(&["required revision is a future revision"])?;
-    let watch = etcdctl(&cluster, &["watch", "c", "--rev", &old]).await?;
+    let watch = etcdctl(cluster, &["watch", "c", "--rev", &old]).await?;
     watch.fails_with(&["required revision has been compacted"])?;
-    let defragmented = ok(&cluster, &["defrag"]).await?;
+    let defragmented = ok(cluster, &["defrag"]).await?;
     ensure!(defragmented.matches("Finished").count() == 3, "{defragmented}");
     Ok(())
 }
 
-async fn alarms_are_listed_and_disarmed(cluster: Arc<TestCluster>) -> Result<()> {
-    ensure!(ok(&cluster, &["alarm", "list"]).await?.is_empty());
-    let text = ok(&cluster, &["alarm", "disarm"]).await?;
+async fn alarms_are_listed_and_disarmed(cluster: &TestCluster) -> Result<()> {
+    ensure!(ok(cluster, &["alarm", "list"]).await?.is_empty());
+    let text = ok(cluster, &["alarm", "disarm"]).await?;
     ensure!(text.is_empty(), "{text}");
     Ok(())
 }
 
-async fn a_snapshot_is_whole(cluster: Arc<TestCluster>) -> Result<()> {
-    ok(&cluster, &["put", "s", "1"]).await?;
+async fn a_snapshot_is_whole(cluster: &TestCluster) -> Result<()> {
+    ok(cluster, &["put", "s", "1"]).await?;
     let master = cluster.file()?.masters.remove(0);
     let file = cluster.dir().join("etcdctl.snapshot");
     let path = file.to_string_lossy().into_owned();
@@ -338,31 +336,31 @@ async fn a_snapshot_is_whole(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn objects_are_read_only(cluster: Arc<TestCluster>) -> Result<()> {
+async fn objects_are_read_only(cluster: &TestCluster) -> Result<()> {
     let objects =
-        ok(&cluster, &["get", "--prefix", "/registry/", "--keys-only", "--limit", "1"]).await?;
+        ok(cluster, &["get", "--prefix", "/registry/", "--keys-only", "--limit", "1"]).await?;
     ensure!(objects.starts_with("/registry/"), "{objects}");
-    let put = etcdctl(&cluster, &["put", "/registry/pods/default/x", "{}"]).await?;
+    let put = etcdctl(cluster, &["put", "/registry/pods/default/x", "{}"]).await?;
     put.fails_with(&["permission denied"])?;
-    let all = etcdctl(&cluster, &["del", "--prefix", ""]).await?;
+    let all = etcdctl(cluster, &["del", "--prefix", ""]).await?;
     all.fails_with(&["permission denied"]).map(drop)
 }
 
-async fn users_and_roles(cluster: Arc<TestCluster>) -> Result<()> {
-    ok(&cluster, &["user", "add", "root:secret"]).await?;
-    ok(&cluster, &["role", "add", "app"]).await?;
-    ok(&cluster, &["role", "grant-permission", "app", "readwrite", "--prefix", "app/"]).await?;
-    ok(&cluster, &["user", "add", "app:pass"]).await?;
-    ok(&cluster, &["user", "grant-role", "app", "app"]).await?;
-    ok(&cluster, &["user", "grant-role", "root", "root"]).await?;
-    let on = ok(&cluster, &["auth", "enable"]).await?;
+async fn users_and_roles(cluster: &TestCluster) -> Result<()> {
+    ok(cluster, &["user", "add", "root:secret"]).await?;
+    ok(cluster, &["role", "add", "app"]).await?;
+    ok(cluster, &["role", "grant-permission", "app", "readwrite", "--prefix", "app/"]).await?;
+    ok(cluster, &["user", "add", "app:pass"]).await?;
+    ok(cluster, &["user", "grant-role", "app", "app"]).await?;
+    ok(cluster, &["user", "grant-role", "root", "root"]).await?;
+    let on = ok(cluster, &["auth", "enable"]).await?;
     ensure!(on.contains("Authentication Enabled"), "{on}");
     let root = ["--user", "root:secret"];
     // Whatever fails, the next test shall not need a password.
-    let result = with_users(&cluster).await;
-    let off = ok(&cluster, &[&root[..], &["auth", "disable"]].concat()).await?;
+    let result = with_users(cluster).await;
+    let off = ok(cluster, &[&root[..], &["auth", "disable"]].concat()).await?;
     ensure!(off.contains("Authentication Disabled"), "{off}");
-    every_master(&cluster, "no password is needed", Output::ok).await?;
+    every_master(cluster, "no password is needed", Output::ok).await?;
     result
 }
 
@@ -394,14 +392,14 @@ async fn with_users(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-async fn a_master_dies_and_clients_go_on(cluster: Arc<TestCluster>) -> Result<()> {
-    let granted = ok(&cluster, &["lease", "grant", "600"]).await?;
+async fn a_master_dies_and_clients_go_on(cluster: &TestCluster) -> Result<()> {
+    let granted = ok(cluster, &["lease", "grant", "600"]).await?;
     let lease = lease_id(&granted)?;
-    ok(&cluster, &["put", "f/lease", "kept", "--lease", lease]).await?;
-    let mut watch = Running::start(&cluster, &["watch", "--prefix", "f/"])?;
+    ok(cluster, &["put", "f/lease", "kept", "--lease", lease]).await?;
+    let mut watch = Running::start(cluster, &["watch", "--prefix", "f/"])?;
     // The watch is there when it shows something.
     wait_for("the first event", WAIT_TIMEOUT, async || {
-        ok(&cluster, &["put", "f/first", "x"]).await?;
+        ok(cluster, &["put", "f/first", "x"]).await?;
         let shown = tokio::time::timeout(Duration::from_millis(500), watch.line()).await;
         shown.context("nothing yet")?.map(drop)
     })
@@ -410,7 +408,7 @@ async fn a_master_dies_and_clients_go_on(cluster: Arc<TestCluster>) -> Result<()
     cluster.kill(&leader).await?;
     // etcdctl does not repeat what the dead one took along.
     let soon = async |what: &str, args: &[&str]| {
-        let (text, _) = wait_for(what, WAIT_TIMEOUT, async || ok(&cluster, args).await).await?;
+        let (text, _) = wait_for(what, WAIT_TIMEOUT, async || ok(cluster, args).await).await?;
         anyhow::Ok(text)
     };
     soon("a write", &["put", "f/after", "y"]).await?;
@@ -428,11 +426,9 @@ async fn a_master_dies_and_clients_go_on(cluster: Arc<TestCluster>) -> Result<()
 }
 
 /// What Kubernetes has acknowledged is there, and its watches miss nothing.
-async fn kubernetes_keeps_its_state_here_while_masters_die(
-    cluster: Arc<TestCluster>,
-) -> Result<()> {
+async fn kubernetes_keeps_its_state_here_while_masters_die(cluster: &TestCluster) -> Result<()> {
     const OBJECTS: usize = 30;
-    let server = KubeApiserver::start(&cluster).await?;
+    let server = KubeApiserver::start(cluster).await?;
     let kubectl = server.kubectl();
     let mut watch = kubectl.spawn(&["get", "configmaps", "--watch", "-o", "name"])?;
     let mut seen = BufReader::new(watch.stdout.take().context("stdout")?).lines();
@@ -463,7 +459,7 @@ async fn kubernetes_keeps_its_state_here_while_masters_die(
 }
 
 /// etcdctl asks for a leader, as Kubernetes does: silence would look like "nothing has changed".
-async fn a_master_that_is_alone_refuses_watches(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_master_that_is_alone_refuses_watches(cluster: &TestCluster) -> Result<()> {
     let mut others = cluster.file()?.masters;
     let alone = others.remove(0);
     for other in &others {

@@ -1,6 +1,5 @@
 //! Tests with the `etcd-client` crate, an independent implementation of the protocol, against all masters.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -13,14 +12,12 @@ use quorate_testkit::TestCluster;
 use super::WAIT_TIMEOUT;
 
 async fn connect(cluster: &TestCluster) -> Result<Client> {
-    let masters = cluster.file()?.masters;
-    let endpoints: Vec<_> = masters.into_iter().map(|master| master.url).collect();
-    Ok(Client::connect(endpoints, None).await?)
+    Ok(Client::connect(cluster.file()?.urls(), None).await?)
 }
 
 /// Every call may go to another master.
-pub async fn a_rust_client_writes_and_watches(cluster: Arc<TestCluster>) -> Result<()> {
-    let mut client = connect(&cluster).await?;
+pub async fn a_rust_client_writes_and_watches(cluster: &TestCluster) -> Result<()> {
+    let mut client = connect(cluster).await?;
     let options = WatchOptions::new().with_prefix().with_prev_key();
     let mut watch = client.watch("r/", Some(options)).await?;
     let created = watch.message().await?.context("the watch ended")?;
@@ -84,8 +81,8 @@ async fn events(
     Ok(seen)
 }
 
-pub async fn a_rust_client_has_leases_and_locks(cluster: Arc<TestCluster>) -> Result<()> {
-    let mut client = connect(&cluster).await?;
+pub async fn a_rust_client_has_leases_and_locks(cluster: &TestCluster) -> Result<()> {
+    let mut client = connect(cluster).await?;
     let lease = client.lease_grant(60, None).await?.id();
     let (mut keeper, mut kept) = client.lease_keep_alive(lease).await?;
     keeper.keep_alive().await?;
@@ -94,7 +91,7 @@ pub async fn a_rust_client_has_leases_and_locks(cluster: Arc<TestCluster>) -> Re
 
     let options = LockOptions::new().with_lease(lease);
     let lock = client.lock("r-mutex", Some(options)).await?;
-    let mut other = connect(&cluster).await?;
+    let mut other = connect(cluster).await?;
     let mut waiting = tokio::spawn(async move { other.lock("r-mutex", None).await });
     let early = tokio::time::timeout(Duration::from_millis(200), &mut waiting).await;
     ensure!(early.is_err(), "two hold the lock: {early:?}");

@@ -6,7 +6,6 @@ mod lossy;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cases;
@@ -101,8 +100,8 @@ async fn close_once_created(
     Ok(())
 }
 
-async fn python_survives_a_lost_response(cluster: Arc<TestCluster>) -> Result<()> {
-    let (workspace, proxy) = (Workspace::new(&cluster).await?, LossyProxy::start(&cluster).await?);
+async fn python_survives_a_lost_response(cluster: &TestCluster) -> Result<()> {
+    let (workspace, proxy) = (Workspace::new(cluster).await?, LossyProxy::start(cluster).await?);
     let mut python =
         workspace.shell(r#"exec python "$QUORATE_SOURCE/tests/python/grpc_faults.py" "$0""#);
     python.arg(proxy.directory.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -111,15 +110,15 @@ async fn python_survives_a_lost_response(cluster: Arc<TestCluster>) -> Result<()
     ensure!(lines.next_line().await?.as_deref() == Some("ready"), "the script has failed");
     proxy.lose_responses();
     python.stdin.take().context("no stdin")?.write_all(b"\n").await?;
-    close_once_created(&cluster, &proxy, &["python-lost-0", "python-lost-1", "python-lost-2"])
+    close_once_created(cluster, &proxy, &["python-lost-0", "python-lost-1", "python-lost-2"])
         .await?;
     let status = tokio::time::timeout(TIMEOUT, python.wait()).await.context("too slow")??;
     ensure!(status.success(), "{status}");
     Ok(())
 }
 
-async fn rust_survives_a_lost_response(cluster: Arc<TestCluster>) -> Result<()> {
-    let proxy = LossyProxy::start(&cluster).await?;
+async fn rust_survives_a_lost_response(cluster: &TestCluster) -> Result<()> {
+    let proxy = LossyProxy::start(cluster).await?;
     let file = ClusterFile::load(proxy.directory.path())?;
     let client = Client::from_cluster_file(&file, ClientOptions::default())?;
     let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap",
@@ -129,15 +128,15 @@ async fn rust_survives_a_lost_response(cluster: Arc<TestCluster>) -> Result<()> 
     proxy.lose_responses();
     let (created, ()) = tokio::try_join!(
         Box::pin(create()),
-        Box::pin(close_once_created(&cluster, &proxy, &["rust-lost"])),
+        Box::pin(close_once_created(cluster, &proxy, &["rust-lost"])),
     )?;
     ensure!(created == client.get(&kinds::CONFIG_MAP, "default", "rust-lost").await?);
     let again = create().await.err().context("created twice")?;
     has(&again.to_string(), &["already exists"])
 }
 
-async fn the_examples_run_without_the_first_master(cluster: Arc<TestCluster>) -> Result<()> {
-    let workspace = Workspace::new(&cluster).await?;
+async fn the_examples_run_without_the_first_master(cluster: &TestCluster) -> Result<()> {
+    let workspace = Workspace::new(cluster).await?;
     let first = cluster.file()?.masters.first().context("no master")?.name.clone();
     cluster.kill(&first).await?;
     cluster.wait_leader(&first).await?;
@@ -159,7 +158,7 @@ async fn the_examples_run_without_the_first_master(cluster: Arc<TestCluster>) ->
     Box::pin(example::run(&config)).await
 }
 
-async fn a_follower_serves_every_service(cluster: Arc<TestCluster>) -> Result<()> {
+async fn a_follower_serves_every_service(cluster: &TestCluster) -> Result<()> {
     let leader = cluster.leader().await?;
     let mut names = cluster.file()?.masters.into_iter().map(|master| master.name);
     let follower = names.find(|name| *name != leader).context("no follower")?;

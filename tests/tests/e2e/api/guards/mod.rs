@@ -18,6 +18,8 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use serde_json::json;
 
+use crate::support::{ClusterExt as _, manifests};
+
 const SHAPES: [Shape; 4] = [Shape::Nesting, Shape::String, Shape::Map, Shape::List];
 /// Each process and its limit on peak memory, in MB.
 const PROCESSES: [(&str, u64); 2] = [("m1", 1000), ("n1", 300)];
@@ -65,13 +67,8 @@ async fn a_pod_with_too_many_config_maps_fails_alone() -> Result<()> {
     let container = json!({"name": "c", "image": WEB_IMAGE, "env": variables});
     let pod = json!({"metadata": {"name": "many"}, "spec": {"containers": [container]}});
     test.ok(Method::POST, "/api/v1/namespaces/greedy/pods", &pod.to_string()).await?;
-    let explained = async || {
-        let text =
-            test.cluster.quorate(&["describe", "-n", "greedy", "pod", "many"]).await?.ok()?;
-        ensure!(text.contains("more than 64 MiB of ConfigMaps"), "no reason is given");
-        Ok(())
-    };
-    test.cluster.wait("the pod reports the limit", explained).await?;
+    let describe = ["describe", "-n", "greedy", "pod", "many"];
+    test.cluster.wait_prints(&describe, &["more than 64 MiB of ConfigMaps"]).await?;
     println!("{:4?} MB  150 ConfigMaps of 1 MB in one pod", test.check_memory()?);
     test.restart().await?;
     Box::pin(test.canary(0)).await?;
@@ -189,28 +186,16 @@ impl Test {
     /// Deploys a web server in the namespace `default`, and reaches it through its Service.
     async fn canary(&self, round: u16) -> Result<()> {
         let (name, port) = (format!("canary{round}"), FIRST_CANARY_PORT + round);
-        let labels = json!({"app": name});
-        let deployment = json!({
-            "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
-            "spec": {"selector": {"matchLabels": labels}, "template": {
-                "metadata": {"labels": labels},
-                "spec": {"containers": [{"name": "web", "image": WEB_IMAGE}]},
-            }},
-        });
-        let service = json!({
-            "apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
-            "spec": {
-                "type": "NodePort", "selector": labels,
-                "ports": [{"port": 80, "targetPort": 8080, "nodePort": port}],
-            },
-        });
-        self.cluster.apply(&format!("{deployment}\n---\n{service}")).await?;
+        let ports = json!([{"port": 80, "targetPort": 8080, "nodePort": port}]);
+        let spec = json!({"type": "NodePort", "selector": {"app": name}, "ports": ports});
+        self.cluster.apply(&manifests::deployment(&name, 1, json!({}))).await?;
+        self.cluster.apply(&manifests::service(&name, spec)).await?;
         self.cluster.wait_pods_ready(&format!("app={name}"), 1).await?;
         let address = self.cluster.node_addresses(port)?[0];
         let get =
             async || Ok(quorate_testkit::http::get(address, "/", Duration::from_secs(2)).await?);
         self.cluster.wait("the canary is reachable", get).await?;
-        self.cluster.quorate(&["delete", "deployment", &name]).await?.ok().map(drop)
+        self.cluster.ok(&["delete", "deployment", &name]).await.map(drop)
     }
 
     /// Returns the peak of each process.

@@ -26,6 +26,8 @@ use data::{Data, matches};
 use report::Report;
 use server::{Answer, Server};
 
+use crate::support::ClusterExt as _;
+
 /// Generated cases in a run, in addition to the listed ones.
 const SAMPLE: usize = 2_500;
 /// Fewest cases for which the share of equal verdicts means something.
@@ -59,7 +61,7 @@ async fn validation_and_defaults_are_those_of_kubernetes() -> Result<()> {
     .await?;
     Box::pin(routes::compare(&both)).await?;
     let version = both.quorate.fetch("GET", "/version", "*/*").await?.1.body;
-    let printed = cluster.quorate(&["--version"]).await?.ok()?;
+    let printed = cluster.ok(&["--version"]).await?;
     let commit = version["gitCommit"].as_str().unwrap_or_default();
     ensure!(!commit.is_empty() && printed.contains(commit), "{version} is not from {printed}");
     let report = Box::pin(both.run(&data, &cases)).await?;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use http_body_util::BodyExt as _;
 use kube::client::Body;
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::Value;
 
 use super::cases::Case;
 use super::data::Object;
+use crate::support::kube_client;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Characters of an error message in a report.
@@ -41,10 +41,7 @@ pub struct Server {
 
 impl Server {
     pub async fn connect(kubeconfig: &str) -> Result<Self> {
-        let file = Kubeconfig::from_yaml(kubeconfig)?;
-        let options = KubeConfigOptions::default();
-        let config = kube::Config::from_custom_kubeconfig(file, &options).await?;
-        Ok(Self { client: kube::Client::try_from(config)? })
+        Ok(Self { client: kube_client(kubeconfig).await? })
     }
 
     pub async fn dry_run(&self, case: &Case) -> Result<Answer> {

@@ -12,7 +12,6 @@ use k8s_openapi::api::storage::v1::CSINode;
 use quorate_client::{DeleteOptions, ListOptions};
 use quorate_objects::{Typed, csi};
 use quorate_testkit::TestCluster;
-use quorate_testkit::image::WEB_IMAGE;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -38,7 +37,6 @@ pub(super) fn kubelet_dir(cluster: &TestCluster, node: &str) -> Result<PathBuf> 
 impl Driver {
     /// Starts the driver, and waits until it is registered on every node.
     pub(super) async fn install(cluster: &TestCluster, name: &str) -> Result<Self> {
-        cluster.build_web_image(WEB_IMAGE).await?;
         cluster.apply(&manifests(name)).await?;
         let backend = Arc::new(Backend::new()?);
         let (mut plugins, mut servers) = (BTreeMap::new(), BTreeMap::new());

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 
 use crate::cases;
 use crate::suite::Case;
+use crate::support::ClusterExt as _;
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use nix::errno::Errno;
@@ -85,21 +86,17 @@ async fn ready(cluster: &TestCluster, pod: &str) -> Result<()> {
     cluster.wait_pods_ready(&format!("app={pod}"), 1).await.map(drop)
 }
 
-async fn exec(cluster: &TestCluster, pod: &str, script: &str) -> Result<String> {
-    cluster.quorate(&["exec", pod, "--", "sh", "-c", script]).await?.ok()
-}
-
 /// Installs a driver, and starts a pod of the same name on n1 that writes /data/file.
 async fn start_writer(cluster: &TestCluster, name: &str) -> Result<Driver> {
     let driver = Driver::install(cluster, name).await?;
     apply(cluster, &[claim(name, "4Mi"), pod(name, name, "n1")]).await?;
     ready(cluster, name).await?;
-    exec(cluster, name, "printf written > /data/file").await?;
+    cluster.sh(name, "printf written > /data/file").await?;
     Ok(driver)
 }
 
 async fn wait_for_data(cluster: &TestCluster, pod: &str) -> Result<()> {
-    let read = async || has(&exec(cluster, pod, "cat /data/file").await?, &["written"]);
+    let read = async || has(&cluster.sh(pod, "cat /data/file").await?, &["written"]);
     cluster.wait(&format!("{pod} reads the volume's data"), read).await
 }
 
@@ -134,9 +131,8 @@ fn mount_below(cluster: &TestCluster, part: &str) -> Result<String> {
 ///
 /// `Bidirectional` needs a privileged container, which Docker 20.10 cannot start if its daemon lacks
 /// any capability. So the mount goes from the host to the container.
-async fn driver_pod_shares_its_mounts(cluster: Arc<TestCluster>) -> Result<()> {
-    cluster.build_web_image(WEB_IMAGE).await?;
-    let dir = kubelet_dir(&cluster, "n1")?;
+async fn driver_pod_shares_its_mounts(cluster: &TestCluster) -> Result<()> {
+    let dir = kubelet_dir(cluster, "n1")?;
     let mut plugin = pod("none", "plugin", "n1");
     plugin["spec"]["volumes"] = json!([
         {"name": "data", "hostPath": {"path": dir.join("plugins"), "type": "Directory"}},
@@ -147,31 +143,31 @@ async fn driver_pod_shares_its_mounts(cluster: Arc<TestCluster>) -> Result<()> {
         {"name": "data", "mountPath": "/data", "mountPropagation": "HostToContainer"},
         {"name": "sockets", "mountPath": "/registration"},
     ]);
-    apply(&cluster, &[plugin]).await?;
-    ready(&cluster, "plugin").await?;
+    apply(cluster, &[plugin]).await?;
+    ready(cluster, "plugin").await?;
     let point = dir.join("plugins/m");
     fs::create_dir(&point)?;
     mount(Some("csi"), &point, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
-    let seen = exec(&cluster, "plugin", "cat /proc/mounts").await;
+    let seen = cluster.sh("plugin", "cat /proc/mounts").await;
     umount(&point)?;
     has(&seen?, &["csi /data/m tmpfs"])?;
-    cluster.quorate(&["delete", "pod", "plugin"]).await?.ok().map(drop)
+    cluster.ok(&["delete", "pod", "plugin"]).await.map(drop)
 }
 
-async fn volume_follows_its_pod(cluster: Arc<TestCluster>) -> Result<()> {
-    let driver = Driver::install(&cluster, "moving").await?;
+async fn volume_follows_its_pod(cluster: &TestCluster) -> Result<()> {
+    let driver = Driver::install(cluster, "moving").await?;
     let mut first = pod("moving", "first", "n1");
     first["spec"]["securityContext"] = json!({"runAsUser": 1000, "fsGroup": 2000});
     first["spec"]["containers"][0]["volumeMounts"] = json!([
         {"name": "data", "mountPath": "/data"},
         {"name": "data", "mountPath": "/part", "subPath": "part"},
     ]);
-    apply(&cluster, &[claim("moving", "4Mi"), first]).await?;
-    ready(&cluster, "first").await?;
+    apply(cluster, &[claim("moving", "4Mi"), first]).await?;
+    ready(cluster, "first").await?;
     let script =
         "printf written > /data/file && touch /part/f && busybox stat -c %u:%g /data/part/f";
-    has(&exec(&cluster, "first", script).await?, &["1000:2000"])?;
-    has(&mount_below(&cluster, "/volume-subpaths/pvc-")?, &["/main/1"])?;
+    has(&cluster.sh("first", script).await?, &["1000:2000"])?;
+    has(&mount_below(cluster, "/volume-subpaths/pvc-")?, &["/main/1"])?;
     let context = driver.backend.state().last_context.clone();
     for (key, value) in [("tier", "fast"), ("csi.storage.k8s.io/pod.name", "first")] {
         ensure!(context.get(key).is_some_and(|found| found == value), "{context:?}");
@@ -179,12 +175,12 @@ async fn volume_follows_its_pod(cluster: Arc<TestCluster>) -> Result<()> {
     let tokens = context.get("csi.storage.k8s.io/serviceAccount.tokens").context("no tokens")?;
     ensure!(serde_json::from_str::<Value>(tokens)?["storage"]["token"].is_string(), "{tokens}");
 
-    apply(&cluster, &[pod("moving", "second", "n2")]).await?;
-    wait_for_event(&cluster, "second", "FailedAttachVolume", "Multi-Attach").await?;
-    cluster.quorate(&["delete", "pod", "first"]).await?.ok()?;
-    ready(&cluster, "second").await?;
-    wait_for_data(&cluster, "second").await?;
-    let history = driver.finish(&cluster).await?;
+    apply(cluster, &[pod("moving", "second", "n2")]).await?;
+    wait_for_event(cluster, "second", "FailedAttachVolume", "Multi-Attach").await?;
+    cluster.ok(&["delete", "pod", "first"]).await?;
+    ready(cluster, "second").await?;
+    wait_for_data(cluster, "second").await?;
+    let history = driver.finish(cluster).await?;
     let on = |node: &str| {
         let steps = ["attach", "stage", "publish", "unpublish", "unstage", "detach"];
         steps.map(|step| format!("{step} {node}")).join(", ")
@@ -193,11 +189,11 @@ async fn volume_follows_its_pod(cluster: Arc<TestCluster>) -> Result<()> {
     Ok(())
 }
 
-async fn volume_is_expanded_and_measured(cluster: Arc<TestCluster>) -> Result<()> {
-    let driver = start_writer(&cluster, "growing").await?;
+async fn volume_is_expanded_and_measured(cluster: &TestCluster) -> Result<()> {
+    let driver = start_writer(cluster, "growing").await?;
     let fill = "busybox dd if=/dev/zero of=/data/large bs=1048576 count=6 2>&1";
-    has(&exec(&cluster, "growing", &format!("{fill}; true")).await?, &["No space left"])?;
-    apply(&cluster, &[claim("growing", "8Mi")]).await?;
+    has(&cluster.sh("growing", &format!("{fill}; true")).await?, &["No space left"])?;
+    apply(cluster, &[claim("growing", "8Mi")]).await?;
     let client = cluster.client()?;
     let expanded = async || {
         let found: PersistentVolumeClaim = client.get_as("default", "growing").await?;
@@ -208,9 +204,9 @@ async fn volume_is_expanded_and_measured(cluster: Arc<TestCluster>) -> Result<()
         Ok(())
     };
     cluster.wait("the PVC reports its new size", expanded).await?;
-    exec(&cluster, "growing", fill).await?;
+    cluster.sh("growing", fill).await?;
 
-    let kubectl = Kubectl::newest(&cluster).await?;
+    let kubectl = Kubectl::newest(cluster).await?;
     let measured = async || {
         let metrics = kubectl.ok(&["get", "--raw", "/api/v1/nodes/n1/proxy/metrics"]).await?;
         let mut lines = metrics.lines().filter(|line| line.contains(r#"claim="growing""#));
@@ -218,11 +214,11 @@ async fn volume_is_expanded_and_measured(cluster: Arc<TestCluster>) -> Result<()
         has(line.context("no such series")?, &[" 8388608"])
     };
     cluster.wait("the node reports the volume's capacity", measured).await?;
-    driver.finish(&cluster).await.map(drop)
+    driver.finish(cluster).await.map(drop)
 }
 
-async fn block_and_inline_volumes(cluster: Arc<TestCluster>) -> Result<()> {
-    let driver = Driver::install(&cluster, "raw").await?;
+async fn block_and_inline_volumes(cluster: &TestCluster) -> Result<()> {
+    let driver = Driver::install(cluster, "raw").await?;
     let mut disk = claim("raw", "4Mi");
     disk["spec"]["volumeMode"] = json!("Block");
     let mut user = pod("raw", "raw", "n1");
@@ -236,24 +232,24 @@ async fn block_and_inline_volumes(cluster: Arc<TestCluster>) -> Result<()> {
     ]);
     user["spec"]["containers"][0]["volumeDevices"] =
         json!([{"name": "disk", "devicePath": "/dev/xvda"}]);
-    apply(&cluster, &[disk, user]).await?;
-    ready(&cluster, "raw").await?;
+    apply(cluster, &[disk, user]).await?;
+    ready(cluster, "raw").await?;
     let script = "test -b /dev/xvda && printf written > /dev/xvda && busybox head -c 7 /dev/xvda \
                   && busybox blockdev --getsize64 /dev/xvda && cat /proc/mounts";
-    has(&exec(&cluster, "raw", script).await?, &["written4194304", "csi /data tmpfs"])?;
-    let target = mount_below(&cluster, "/volumeDevices/publish/")?;
+    has(&cluster.sh("raw", script).await?, &["written4194304", "csi /data tmpfs"])?;
+    let target = mount_below(cluster, "/volumeDevices/publish/")?;
     ensure!(
         umount(target.as_str()) == Err(Errno::EBUSY),
         "the agent does not hold the device open"
     );
-    driver.finish(&cluster).await.map(drop)
+    driver.finish(cluster).await.map(drop)
 }
 
-async fn hung_driver_blocks_only_its_pods(cluster: Arc<TestCluster>) -> Result<()> {
-    let hung = Driver::install(&cluster, "hung").await?;
+async fn hung_driver_blocks_only_its_pods(cluster: &TestCluster) -> Result<()> {
+    let hung = Driver::install(cluster, "hung").await?;
     let plugin = Arc::clone(hung.plugin("n1")?);
     plugin.hung.send_replace(true);
-    apply(&cluster, &[claim("hung", "4Mi"), pod("hung", "blocked", "n1")]).await?;
+    apply(cluster, &[claim("hung", "4Mi"), pod("hung", "blocked", "n1")]).await?;
     let called = async || {
         ensure!(plugin.hung_calls.load(Ordering::Relaxed) > 0, "no call has arrived");
         Ok(())
@@ -261,61 +257,61 @@ async fn hung_driver_blocks_only_its_pods(cluster: Arc<TestCluster>) -> Result<(
     cluster.wait("the agent calls the hung driver", called).await?;
 
     // Another driver registers on that node, and serves a pod from start to end.
-    let history = start_writer(&cluster, "healthy").await?.finish(&cluster).await?;
+    let history = start_writer(cluster, "healthy").await?.finish(cluster).await?;
     ensure!(history == ONE_USE, "{history}");
-    ensure!(running(&cluster, "blocked").await?.is_empty(), "the pod runs without its volume");
+    ensure!(running(cluster, "blocked").await?.is_empty(), "the pod runs without its volume");
 
     plugin.hung.send_replace(false);
-    ready(&cluster, "blocked").await?;
-    hung.finish(&cluster).await.map(drop)
+    ready(cluster, "blocked").await?;
+    hung.finish(cluster).await.map(drop)
 }
 
-async fn mounts_outlive_the_agent(cluster: Arc<TestCluster>) -> Result<()> {
-    let driver = start_writer(&cluster, "lasting").await?;
-    let before = running(&cluster, "lasting").await?;
+async fn mounts_outlive_the_agent(cluster: &TestCluster) -> Result<()> {
+    let driver = start_writer(cluster, "lasting").await?;
+    let before = running(cluster, "lasting").await?;
     ensure!(before.len() == 1, "{before:?}");
     cluster.kill("n1").await?;
     cluster.start_again("n1")?;
     // A second pod on the volume proves that the new agent has reconciled it.
-    apply(&cluster, &[pod("lasting", "reader", "n1")]).await?;
-    ready(&cluster, "reader").await?;
-    wait_for_data(&cluster, "reader").await?;
-    cluster.quorate(&["delete", "pod", "reader"]).await?.ok()?;
-    wait_for_data(&cluster, "lasting").await?;
-    ensure!(running(&cluster, "lasting").await? == before, "the container was restarted");
+    apply(cluster, &[pod("lasting", "reader", "n1")]).await?;
+    ready(cluster, "reader").await?;
+    wait_for_data(cluster, "reader").await?;
+    cluster.ok(&["delete", "pod", "reader"]).await?;
+    wait_for_data(cluster, "lasting").await?;
+    ensure!(running(cluster, "lasting").await? == before, "the container was restarted");
 
     // Only the agent's own records can tell it what to unmount for a pod that is gone.
     cluster.kill("n1").await?;
     let force = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     cluster.client()?.delete(Pod::kind(), "default", "lasting", &force).await?;
     cluster.start_again("n1")?;
-    let history = driver.finish(&cluster).await?;
+    let history = driver.finish(cluster).await?;
     let twice = "publish n1, publish n1, unpublish n1, unpublish n1";
     ensure!(history == ONE_USE.replace("publish n1, unpublish n1", twice), "{history}");
     Ok(())
 }
 
 /// As after a reboot, the mount points are empty directories, and the agent starts before the driver.
-async fn lost_mounts_are_restored(cluster: Arc<TestCluster>) -> Result<()> {
-    let mut driver = start_writer(&cluster, "rebooted").await?;
+async fn lost_mounts_are_restored(cluster: &TestCluster) -> Result<()> {
+    let mut driver = start_writer(cluster, "rebooted").await?;
     cluster.kill_node("n1").await?;
     driver.stop_plugin("n1");
     driver.backend.state().volumes.values_mut().for_each(backend::Volume::lose_mounts);
     cluster.start_again("n1")?;
-    wait_for_event(&cluster, "rebooted", "FailedMount", "rebooted").await?;
-    ensure!(running(&cluster, "rebooted").await?.is_empty(), "the pod runs without its volume");
+    wait_for_event(cluster, "rebooted", "FailedMount", "rebooted").await?;
+    ensure!(running(cluster, "rebooted").await?.is_empty(), "the pod runs without its volume");
 
     driver.start_plugin("n1")?;
-    wait_for_data(&cluster, "rebooted").await?;
-    let history = driver.finish(&cluster).await?;
+    wait_for_data(cluster, "rebooted").await?;
+    let history = driver.finish(cluster).await?;
     let mount = "stage n1, publish n1";
     ensure!(history == ONE_USE.replace(mount, &format!("{mount}, {mount}")), "{history}");
     Ok(())
 }
 
 /// The dead node still lists the volume as in use, so only fencing can detach it.
-async fn fenced_pod_takes_its_volume_along(cluster: Arc<TestCluster>) -> Result<()> {
-    let driver = Driver::install(&cluster, "fenced").await?;
+async fn fenced_pod_takes_its_volume_along(cluster: &TestCluster) -> Result<()> {
+    let driver = Driver::install(cluster, "fenced").await?;
     let mut spec = pod("fenced", "fenced", "")["spec"].take();
     spec["nodeSelector"] = json!({});
     let labels = json!({"app": "fenced", "driver": "fenced"});
@@ -327,11 +323,11 @@ async fn fenced_pod_takes_its_volume_along(cluster: Arc<TestCluster>) -> Result<
             "template": {"metadata": metadata, "spec": spec},
         },
     });
-    apply(&cluster, &[claim("fenced", "4Mi"), set]).await?;
+    apply(cluster, &[claim("fenced", "4Mi"), set]).await?;
     let pods = cluster.wait_pods_ready("app=fenced", 1).await?;
     let old = node_of(pods.first().context("no pod")?);
     let new = if old == "n1" { "n2" } else { "n1" };
-    exec(&cluster, "fenced-0", "printf written > /data/file").await?;
+    cluster.sh("fenced-0", "printf written > /data/file").await?;
 
     cluster.kill_node(old).await?;
     driver.backend.state().volumes.values_mut().for_each(backend::Volume::lose_mounts);
@@ -341,29 +337,29 @@ async fn fenced_pod_takes_its_volume_along(cluster: Arc<TestCluster>) -> Result<
         Ok(())
     };
     cluster.wait("the pod runs on the other node", moved).await?;
-    wait_for_data(&cluster, "fenced-0").await?;
+    wait_for_data(cluster, "fenced-0").await?;
 
     cluster.start_again(old)?;
-    cluster.quorate(&["delete", "statefulset", "fenced", "--cascade=foreground"]).await?.ok()?;
-    let history = driver.finish(&cluster).await?;
+    cluster.ok(&["delete", "statefulset", "fenced", "--cascade=foreground"]).await?;
+    let history = driver.finish(cluster).await?;
     let first = format!("attach {old}, stage {old}, publish {old}, detach {old}, attach");
     ensure!(history == ONE_USE.replace("n1", new).replace("attach", &first), "{history}");
     Ok(())
 }
 
-async fn purge_unmounts_and_keeps_the_data(cluster: Arc<TestCluster>) -> Result<()> {
-    let driver = start_writer(&cluster, "purged").await?;
+async fn purge_unmounts_and_keeps_the_data(cluster: &TestCluster) -> Result<()> {
+    let driver = start_writer(cluster, "purged").await?;
     let mut partial = pod("purged", "partial", "n1");
     partial["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = json!("part");
-    apply(&cluster, &[partial]).await?;
-    ready(&cluster, "partial").await?;
-    exec(&cluster, "partial", "printf written > /data/file").await?;
-    let kubelet = kubelet_dir(&cluster, "n1")?;
+    apply(cluster, &[partial]).await?;
+    ready(cluster, "partial").await?;
+    cluster.sh("partial", "printf written > /data/file").await?;
+    let kubelet = kubelet_dir(cluster, "n1")?;
     let data_dir = kubelet.parent().context("no data directory")?.to_string_lossy();
     // The nodes share a Docker daemon, and `purge` removes the whole cluster from it.
     cluster.kill("n1").await?;
     cluster.kill("n2").await?;
-    cluster.quorate(&["purge", "--volumes", "--data-dir", &data_dir]).await?.ok()?;
+    cluster.ok(&["purge", "--volumes", "--data-dir", &data_dir]).await?;
 
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     ensure!(!mounts.contains(&*data_dir) && !fs::exists(&kubelet)?, "{mounts}");

@@ -5,8 +5,6 @@ mod generator;
 mod users;
 mod watches;
 
-use std::sync::Arc;
-
 use anyhow::{Context, Result};
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_client::KvClient;
@@ -27,7 +25,7 @@ const REQUESTS: usize = 80;
 /// Longer than the test: when a lease ends is a matter of clocks.
 const TTL: i64 = 3_600;
 
-pub async fn answers_are_those_of_etcd(cluster: Arc<TestCluster>) -> Result<()> {
+pub async fn answers_are_those_of_etcd(cluster: &TestCluster) -> Result<()> {
     let etcd = EtcdCluster::single()?;
     let both = Both::connect(&cluster.file()?.urls()[0], &etcd.urls()[0]).await?;
     both.settle().await?;
@@ -36,7 +34,7 @@ pub async fn answers_are_those_of_etcd(cluster: Arc<TestCluster>) -> Result<()> 
     let with_rights =
         async |callers: &_| rounds(async |generator| users::round(callers, generator).await).await;
     let result = users::with_passwords(&both, with_rights).await;
-    super::every_master(&cluster, "no password is needed", Output::ok).await?;
+    super::every_master(cluster, "no password is needed", Output::ok).await?;
     result?;
     both.clear().await.map(drop)
 }
