@@ -122,16 +122,6 @@ async fn no_acknowledged_write_is_lost_when_the_leader_stalls(cluster: &TestClus
     Ok(())
 }
 
-/// Waits until every master has learned that the others honour idempotency keys.
-async fn keys_are_honoured(cluster: &TestCluster) -> Result<()> {
-    for name in ["m1", "m2", "m3"] {
-        let knows =
-            async || cluster.status_of(name).await?.idempotency_keys.then_some(()).context(name);
-        cluster.wait("idempotency keys are honoured", knows).await?;
-    }
-    Ok(())
-}
-
 /// How often the masters have logged that the leader is frozen.
 fn frozen_leaders_detected(cluster: &TestCluster) -> Result<usize> {
     let count =
@@ -141,7 +131,6 @@ fn frozen_leaders_detected(cluster: &TestCluster) -> Result<usize> {
 
 async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: &TestCluster) -> Result<()> {
     cluster.wait_ready().await?;
-    keys_are_honoured(cluster).await?;
     let leader = cluster.leader().await?;
     let mut file = cluster.file()?;
     file.masters.sort_by_key(|master| master.name != leader);

@@ -24,7 +24,7 @@ pub(super) fn cases() -> Vec<Case> {
         a_state_is_rebuilt_from_the_others,
         a_master_that_is_not_admitted_names_no_members,
         a_master_on_a_machine_of_its_own,
-        the_data_of_every_version_opens_and_can_be_finalized,
+        the_data_of_every_version_opens_at_the_newest,
         a_full_store_is_emptied_and_compacted,
         // Last: two masters are left.
         a_dead_master_is_replaced_by_a_new_one,
@@ -106,7 +106,7 @@ impl Master {
 }
 
 async fn put(cluster: &TestCluster, key: &str, value: &str) -> Result<()> {
-    let urls: Vec<_> = cluster.file()?.masters.into_iter().map(|master| master.url).collect();
+    let urls = cluster.file()?.urls();
     wait_for("a write", WAIT_TIMEOUT, async || {
         etcdctl(&urls.join(","), &["put", key, value], None).await?.ok()
     })
@@ -128,8 +128,7 @@ fn initial_masters(cluster: &TestCluster) -> Result<String> {
 
 /// The arguments of a running master.
 fn arguments(cluster: &TestCluster, name: &str) -> Result<Vec<String>> {
-    let pid = *cluster.pids()?.get(name).with_context(|| format!("no {name}"))?;
-    let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
+    let line = std::fs::read_to_string(format!("/proc/{}/cmdline", cluster.pid(name)?))?;
     Ok(line.split_terminator('\0').skip(1).map(str::to_owned).collect())
 }
 
@@ -326,7 +325,7 @@ async fn at(cluster: &TestCluster, master: &Master, args: &[&str]) -> Result<Out
     cluster.quorate(&[&["--cluster", &dir.display().to_string()], args].concat()).await
 }
 
-async fn the_data_of_every_version_opens_and_can_be_finalized(cluster: &TestCluster) -> Result<()> {
+async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) -> Result<()> {
     let newest = cluster.json(&["version"]).await?["clusterVersion"].clone();
     for version in 1..=newest.as_u64().context("a cluster version")? {
         let fixture = format!("{}/fixtures/version-{version}", env!("CARGO_MANIFEST_DIR"));
@@ -368,13 +367,10 @@ async fn the_data_of_every_version_opens_and_can_be_finalized(cluster: &TestClus
                 let release = at(cluster, &master, &get).await?.json()?;
                 ensure!(release["status"]["number"] == 1, "{release}");
             }
-            let current = async || -> Result<serde_json::Value> {
-                Ok(at(cluster, &master, &["version", "-o", "json"]).await?.json()?["clusterVersion"].take())
-            };
+            let current = at(cluster, &master, &["version", "-o", "json"]).await?.json()?;
+            ensure!(current["clusterVersion"] == newest, "{current}");
             at(cluster, &master, &["upgrade", "finalize", "--dry-run"]).await?.ok()?;
-            ensure!(current().await? == version, "the version rose by itself");
             at(cluster, &master, &["upgrade", "finalize"]).await?.ok()?;
-            ensure!(current().await? == newest);
             at(cluster, &master, &["create", "namespace", "after"]).await?.ok()?;
             master.child.kill().await?;
         }

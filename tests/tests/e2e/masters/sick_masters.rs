@@ -25,12 +25,9 @@ async fn a_wrong_clock_is_named_and_not_used(cluster: &TestCluster) -> Result<()
         println!("  skipped: the binary has no fault injection");
         return Ok(());
     }
-    // It is set in the round that first compares the clocks.
-    let compared =
-        async || cluster.status_of("m3").await?.idempotency_keys.then_some(()).context("no");
-    cluster.wait("m3 has compared the clocks", compared).await?;
     let client = cluster.client_of("m3", Duration::from_secs(30))?;
-    for (seconds, direction) in [(YEAR, "ahead of"), (-YEAR, "behind")] {
+    // The first skew is harmless even before m3 has compared the clocks, and shows that it has.
+    for (seconds, direction) in [(60, "ahead of"), (-YEAR, "behind"), (YEAR, "ahead of")] {
         cluster.skew_clock("m3", seconds)?;
         let named = async || {
             let status = cluster.quorate(&["status"]).await?.to_string();

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::objects;
 
 struct Version {
-    held: v1::Held,
+    revision: u64,
     json: Bytes,
 }
 
@@ -28,22 +28,19 @@ impl Versions {
     fn intern(&self, object: v1::Object) -> (Arc<str>, Arc<Version>) {
         let mut all = self.0.lock();
         if let Some((uid, known)) = all.get_key_value(object.uid.as_str())
-            && known.held.revision == object.revision
+            && known.revision == object.revision
             && known.json == object.json
         {
             return (Arc::clone(uid), Arc::clone(known));
         }
         let uid: Arc<str> = object.uid.as_str().into();
-        let version =
-            Arc::new(Version { json: Bytes::copy_from_slice(&object.json), held: held(object) });
+        let version = Arc::new(Version {
+            json: Bytes::copy_from_slice(&object.json),
+            revision: object.revision,
+        });
         all.insert(Arc::clone(&uid), Arc::clone(&version));
         (uid, version)
     }
-}
-
-fn held(object: v1::Object) -> v1::Held {
-    let v1::Object { kind, namespace, name, uid, revision, .. } = object;
-    v1::Held { kind, namespace, name, uid, revision }
 }
 
 #[derive(Default)]
@@ -128,7 +125,8 @@ impl Node {
             "Pod" if self.pods.iter().all(|pod| pod.uid != object.uid) => self.start(&object)?,
             _ => {}
         }
-        self.own.insert(object.uid.clone(), held(object));
+        let v1::Object { kind, namespace, name, uid, revision, .. } = object;
+        self.own.insert(uid.clone(), v1::Held { kind, namespace, name, uid, revision });
         Ok(())
     }
 
@@ -155,7 +153,7 @@ impl Node {
 
     /// Whether it has this revision of a Service or EndpointSlice, or a later one.
     pub fn has(&self, uid: &str, revision: u64) -> bool {
-        self.shared.get(uid).is_some_and(|version| version.held.revision >= revision)
+        self.shared.get(uid).is_some_and(|version| version.revision >= revision)
     }
 
     /// The number of its pods that a leader has recorded as running.
