@@ -2,7 +2,7 @@
 //! subdirectory. Tests, and a module's use of its parent's own items, do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::{fs, io};
 
 /// Cycles that remain to be broken, as a crate or directory and its modules. Do not add to this list.
@@ -110,10 +110,10 @@ fn cycles(name: &str, modules: &BTreeMap<Module, String>) -> BTreeSet<String> {
 #[test]
 fn no_import_cycle_crosses_directories() -> io::Result<()> {
     let mut found = BTreeSet::new();
-    for entry in fs::read_dir(PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../crates"))? {
-        let (entry, mut modules) = (entry?, BTreeMap::new());
-        read_modules(&entry.path().join("src"), &[], &mut modules)?;
-        found.extend(cycles(&entry.file_name().to_string_lossy(), &modules));
+    for (name, directory) in crate::directories()? {
+        let mut modules = BTreeMap::new();
+        read_modules(&directory.join("src"), &[], &mut modules)?;
+        found.extend(cycles(&name, &modules));
     }
     assert_eq!(Vec::from_iter(found), KNOWN);
     Ok(())

@@ -22,7 +22,7 @@ fn the_key_table_is_complete() -> io::Result<()> {
     assert_eq!(unlisted("[\"a.quorate.dev/b\", \"quorate.dev/slot\"]"), ["a.quorate.dev/b"]);
     let (crates, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates"), Vec::new());
     super::seams::sources(&crates, &mut files)?;
-    for file in files.iter().filter(|file| !file.starts_with(crates.join("testkit"))) {
+    for file in files.iter().filter(|file| !file.starts_with(crates.join("testing"))) {
         let source = fs::read_to_string(file)?;
         let keys = unlisted(&source);
         assert!(keys.is_empty(), "{}: add {keys:?} to own_keys::TABLE", file.display());

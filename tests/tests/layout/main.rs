@@ -7,387 +7,110 @@ mod portable;
 mod seams;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
-/// Crates of ours, and the crates of ours that each may depend on directly.
-const LAYERS: &[(&str, &[&str])] = &[
-    // Stands in for getrandom 0.2 below ring, and uses the real 0.3.
-    ("getrandom", &["getrandom"]),
-    // Stands in for turmoil below mad-turmoil.
-    ("turmoil", &[]),
-    ("quorate-clock", &[]),
-    ("quorate-encryption", &[]),
-    ("quorate-fs-util", &[]),
-    ("quorate-host", &[]),
-    ("quorate-metrics", &[]),
-    ("quorate-net-util", &[]),
-    ("quorate-process-local", &[]),
-    ("quorate-yaml", &[]),
-    ("quorate-compose", &["quorate-yaml"]),
-    ("quorate-release", &["quorate-compose", "quorate-health", "quorate-objects"]),
-    ("quorate-cel", &[]),
-    ("quorate-objects", &["quorate-cel", "quorate-clock", "quorate-yaml"]),
-    ("quorate-pki", &["quorate-clock"]),
-    ("quorate-proto", &[]),
-    ("quorate-pod-streams", &["quorate-proto"]),
-    ("quorate-store", &["quorate-clock"]),
-    ("quorate-raftstore", &["quorate-clock", "quorate-store", "quorate-pki", "quorate-proto"]),
-    ("quorate-registry", &["quorate-encryption", "quorate-store", "quorate-objects"]),
+/// Our crates, and those of ours that each may depend on directly. Names in these tables lack the
+/// prefix `quorate-`.
+const LAYERS: &[(&str, &str)] = &[
+    ("chaos", "client compose node-fs objects proto testkit yaml"),
     (
-        "quorate-admin",
-        &[
-            "quorate-health",
-            "quorate-clock",
-            "quorate-encryption",
-            "quorate-objects",
-            "quorate-pki",
-            "quorate-proto",
-            "quorate-registry",
-            "quorate-store",
-        ],
-    ),
-    ("quorate-health", &["quorate-objects", "quorate-proto"]),
-    ("quorate-planner", &["quorate-health"]),
-    (
-        "quorate-monitor",
-        &[
-            "quorate-health",
-            "quorate-objects",
-            "quorate-pki",
-            "quorate-proto",
-            "quorate-registry",
-            "quorate-store",
-        ],
-    ),
-    ("quorate-scheduler", &["quorate-registry", "quorate-objects", "quorate-store"]),
-    (
-        "quorate-controllers",
-        &[
-            "quorate-health",
-            "quorate-registry",
-            "quorate-release",
-            "quorate-objects",
-            "quorate-pki",
-            "quorate-scheduler",
-            "quorate-store",
-        ],
+        "agent",
+        "assignments csi log-archive netlink network node-fs objects pki pod-streams proto \
+         resources restic runtime",
     ),
     (
-        "quorate-serve",
-        &[
-            "quorate-objects",
-            "quorate-admin",
-            "quorate-pki",
-            "quorate-pod-streams",
-            "quorate-proto",
-            "quorate-registry",
-            "quorate-store",
-        ],
+        "api",
+        "admin dashboard dispatcher etcd-api health monitor objects pki pod-streams proto \
+         registry release serve store yaml",
     ),
+    ("cli", "client encryption health objects pki proto yaml"),
+    ("client", "objects pki pod-streams proto yaml"),
+    ("compose-engine", "cli client compose objects release"),
+    ("compose", "objects yaml"),
+    ("endpoint", "client pki pod-streams proto"),
+    ("installer", "cli client encryption health objects pki"),
+    ("workstation", "cli client compose-engine endpoint objects pki"),
+    ("admin", "clock encryption health objects pki proto registry store"),
+    ("compat", "admin controllers health objects registry store"),
+    ("controllers", "health objects pki registry release scheduler store"),
+    ("dashboard", "admin objects proto registry serve store"),
+    ("dispatcher", "objects pod-streams proto registry serve store"),
+    ("etcd-api", "encryption objects proto registry serve store"),
     (
-        "quorate-etcd-api",
-        &[
-            "quorate-encryption",
-            "quorate-objects",
-            "quorate-proto",
-            "quorate-registry",
-            "quorate-serve",
-            "quorate-store",
-        ],
+        "master",
+        "admin api client compat controllers encryption health monitor objects pki planner \
+         proto raftstore registry scheduler store",
     ),
-    (
-        "quorate-dispatcher",
-        &[
-            "quorate-objects",
-            "quorate-pod-streams",
-            "quorate-proto",
-            "quorate-registry",
-            "quorate-serve",
-            "quorate-store",
-        ],
-    ),
-    (
-        "quorate-dashboard",
-        &[
-            "quorate-objects",
-            "quorate-admin",
-            "quorate-proto",
-            "quorate-registry",
-            "quorate-serve",
-            "quorate-store",
-        ],
-    ),
-    (
-        "quorate-api",
-        &[
-            "quorate-dashboard",
-            "quorate-dispatcher",
-            "quorate-etcd-api",
-            "quorate-health",
-            "quorate-monitor",
-            "quorate-objects",
-            "quorate-admin",
-            "quorate-pki",
-            "quorate-pod-streams",
-            "quorate-proto",
-            "quorate-registry",
-            "quorate-release",
-            "quorate-serve",
-            "quorate-store",
-            "quorate-yaml",
-        ],
-    ),
-    (
-        "quorate-master",
-        &[
-            "quorate-api",
-            "quorate-client",
-            "quorate-controllers",
-            "quorate-encryption",
-            "quorate-health",
-            "quorate-monitor",
-            "quorate-objects",
-            "quorate-admin",
-            "quorate-pki",
-            "quorate-planner",
-            "quorate-proto",
-            "quorate-raftstore",
-            "quorate-registry",
-            "quorate-scheduler",
-            "quorate-store",
-        ],
-    ),
-    (
-        "quorate-client",
-        &["quorate-pki", "quorate-pod-streams", "quorate-proto", "quorate-objects", "quorate-yaml"],
-    ),
-    (
-        "quorate-endpoint",
-        &["quorate-client", "quorate-pki", "quorate-pod-streams", "quorate-proto"],
-    ),
-    ("quorate-node-fs", &["quorate-objects"]),
-    ("quorate-netlink", &["quorate-objects"]),
-    ("quorate-assignments", &["quorate-node-fs", "quorate-objects", "quorate-proto"]),
-    ("quorate-runtime", &["quorate-netlink", "quorate-objects"]),
-    ("quorate-resources", &["quorate-node-fs", "quorate-objects", "quorate-runtime"]),
-    (
-        "quorate-log-archive",
-        &[
-            "quorate-node-fs",
-            "quorate-objects",
-            "quorate-proto",
-            "quorate-resources",
-            "quorate-runtime",
-        ],
-    ),
-    ("quorate-restic", &["quorate-node-fs", "quorate-objects"]),
-    ("quorate-csi", &["quorate-node-fs", "quorate-objects", "quorate-proto"]),
-    (
-        "quorate-network",
-        &[
-            "quorate-assignments",
-            "quorate-netlink",
-            "quorate-node-fs",
-            "quorate-objects",
-            "quorate-runtime",
-        ],
-    ),
-    (
-        "quorate-agent",
-        &[
-            "quorate-assignments",
-            "quorate-csi",
-            "quorate-log-archive",
-            "quorate-netlink",
-            "quorate-network",
-            "quorate-node-fs",
-            "quorate-objects",
-            "quorate-pki",
-            "quorate-pod-streams",
-            "quorate-proto",
-            "quorate-resources",
-            "quorate-restic",
-            "quorate-runtime",
-        ],
-    ),
-    (
-        "quorate-cli",
-        &[
-            "quorate-client",
-            "quorate-compose",
-            "quorate-encryption",
-            "quorate-health",
-            "quorate-objects",
-            "quorate-pki",
-            "quorate-proto",
-            "quorate-yaml",
-        ],
-    ),
-    (
-        "quorate-compose-engine",
-        &["quorate-cli", "quorate-client", "quorate-compose", "quorate-objects", "quorate-release"],
-    ),
-    (
-        "quorate-installer",
-        &[
-            "quorate-cli",
-            "quorate-client",
-            "quorate-encryption",
-            "quorate-health",
-            "quorate-objects",
-            "quorate-pki",
-        ],
-    ),
-    ("quorate-setup", &["quorate-cli", "quorate-client", "quorate-objects", "quorate-pki"]),
-    (
-        "quorate-workstation",
-        &[
-            "quorate-cli",
-            "quorate-client",
-            "quorate-compose-engine",
-            "quorate-endpoint",
-            "quorate-pki",
-            "quorate-setup",
-        ],
-    ),
-    ("quorate-testkit", &["quorate-client", "quorate-node-fs", "quorate-objects", "quorate-proto"]),
-    (
-        "quorate-chaos",
-        &[
-            "quorate-client",
-            "quorate-compose",
-            "quorate-node-fs",
-            "quorate-objects",
-            "quorate-proto",
-            "quorate-testkit",
-            "quorate-yaml",
-        ],
-    ),
-    (
-        "quorate-simulator",
-        &[
-            "quorate-agent",
-            "quorate-chaos",
-            "quorate-client",
-            "quorate-encryption",
-            "quorate-master",
-            "quorate-objects",
-            "quorate-pki",
-            "turmoil",
-        ],
-    ),
-    (
-        "quorate-fuzz",
-        &[
-            "quorate-api",
-            "quorate-assignments",
-            "quorate-compose",
-            "quorate-objects",
-            "quorate-registry",
-        ],
-    ),
-    (
-        "quorate-tools",
-        &[
-            "quorate-chaos",
-            "quorate-client",
-            "quorate-objects",
-            "quorate-pki",
-            "quorate-proto",
-            "quorate-testkit",
-        ],
-    ),
-    (
-        "quorate-tests",
-        &[
-            "quorate-client",
-            "quorate-health",
-            "quorate-objects",
-            "quorate-proto",
-            "quorate-testkit",
-        ],
-    ),
+    ("monitor", "health objects pki proto registry store"),
+    ("planner", "health"),
+    ("registry", "encryption objects store"),
+    ("serve", "objects pki pod-streams proto registry store"),
+    ("store", "clock"),
+    ("assignments", "node-fs objects proto"),
+    ("csi", "node-fs objects proto"),
+    ("log-archive", "node-fs objects proto resources runtime"),
+    ("netlink", "objects"),
+    ("network", "assignments netlink node-fs objects runtime"),
+    ("node-fs", "objects"),
+    ("resources", "node-fs objects runtime"),
+    ("restic", "node-fs objects"),
+    ("runtime", "netlink objects"),
     (
         "quorate",
-        &[
-            "quorate-agent",
-            "quorate-chaos",
-            "quorate-cli",
-            "quorate-client",
-            "quorate-clock",
-            "quorate-encryption",
-            "quorate-endpoint",
-            "quorate-installer",
-            "quorate-master",
-            "quorate-objects",
-            "quorate-admin",
-            "quorate-pki",
-            "quorate-raftstore",
-            "quorate-workstation",
-        ],
+        "admin agent chaos cli client clock encryption endpoint installer master objects pki \
+         raftstore workstation",
     ),
+    ("raftstore", "clock pki proto store"),
+    ("scheduler", "objects registry store"),
+    ("encryption", ""),
+    ("health", "objects proto"),
+    ("objects", "cel clock yaml"),
+    ("pki", "clock"),
+    ("pod-streams", "proto"),
+    ("proto", ""),
+    ("release", "health objects"),
+    ("simulator", "agent chaos client encryption master objects pki turmoil"),
+    ("test-programs", "client testkit"),
+    ("testkit", "client node-fs objects proto"),
+    ("cel", ""),
+    ("clock", ""),
+    ("fs-util", ""),
+    ("host", ""),
+    ("metrics", ""),
+    ("net-util", ""),
+    ("process-local", ""),
+    ("yaml", ""),
+    ("fuzz", "api assignments compose objects registry"),
+    ("getrandom", "getrandom"),
+    ("turmoil", ""),
+    ("tests", "client health objects proto test-programs testkit"),
+    ("tools", "chaos client objects pki proto test-programs testkit"),
 ];
 
 /// Crates of ours that any may use.
-const UTILITIES: &[&str] = &[
-    "quorate-fs-util",
-    "quorate-host",
-    "quorate-metrics",
-    "quorate-net-util",
-    "quorate-process-local",
-];
+const UTILITIES: &str = "fs-util host metrics net-util process-local";
 
 /// What tests inside a crate may use beyond that.
-const TESTS_ONLY: &[(&str, &str)] =
-    &[("quorate-api", "quorate-client"), ("quorate-workstation", "quorate-testkit")];
+const TESTS_ONLY: &[(&str, &str)] = &[("api", "client"), ("workstation", "testkit")];
 
 /// Crates from elsewhere that only some of ours may depend on.
-const RESERVED: &[(&str, &[&str])] = &[
-    ("openraft", &["quorate-raftstore"]),
-    ("rocksdb", &["quorate-raftstore"]),
-    ("bollard", &["quorate-runtime"]),
+const RESERVED: &[(&str, &str)] = &[
+    ("openraft", "raftstore"),
+    ("rocksdb", "raftstore"),
+    ("bollard", "runtime"),
     // It replaces the clocks and the random numbers of any program that links it.
-    ("mad-turmoil", &["quorate-simulator"]),
-    (
-        "axum",
-        &[
-            "quorate-api",
-            "quorate-dashboard",
-            "quorate-etcd-api",
-            "quorate-serve",
-            "quorate-endpoint",
-            "quorate-pod-streams",
-        ],
-    ),
-    ("tonic-reflection", &["quorate-api"]),
-    // The service in api; its client in the agent, for gRPC probes; both in the bench, as the call
-    // that costs least.
-    ("tonic-health", &["quorate-api", "quorate-agent", "quorate-tools"]),
-    // Servers in api and raftstore, clients in raftstore, client, agent, csi, and the benchmarks.
+    ("mad-turmoil", "simulator"),
+    ("axum", "api dashboard endpoint etcd-api pod-streams serve"),
+    ("tonic-reflection", "api"),
+    // The agent calls it for gRPC probes, and the benchmarks as the cheapest call.
+    ("tonic-health", "agent api tools"),
     (
         "tonic",
-        &[
-            "quorate-endpoint",
-            "quorate-pod-streams",
-            "quorate-api",
-            "quorate-dashboard",
-            "quorate-dispatcher",
-            "quorate-etcd-api",
-            "quorate-serve",
-            "quorate-raftstore",
-            "quorate-pki",
-            "quorate-proto",
-            "quorate-chaos",
-            "quorate-client",
-            "quorate-agent",
-            "quorate-csi",
-            "quorate-testkit",
-            "quorate-tests",
-            "quorate-tools",
-            "quorate-net-util",
-            "quorate-host",
-        ],
+        "agent api chaos client csi dashboard dispatcher endpoint etcd-api host net-util pki \
+         pod-streams proto raftstore serve testkit tests tools",
     ),
 ];
 
@@ -401,7 +124,8 @@ struct Edge {
 
 /// What is wrong with a graph; empty when nothing is.
 fn violations(crates: &BTreeSet<String>, edges: &[Edge]) -> Vec<String> {
-    let layers: BTreeMap<&str, &[&str]> = LAYERS.iter().copied().collect();
+    let layers: BTreeMap<&str, &str> = LAYERS.iter().copied().collect();
+    let has = |list: &str, name: &str| list.split(' ').any(|listed| listed == name);
     let mut wrong = Vec::new();
     for name in crates.iter().filter(|name| !layers.contains_key(name.as_str())) {
         wrong.push(format!("{name} is not in the table of layers"));
@@ -409,29 +133,47 @@ fn violations(crates: &BTreeSet<String>, edges: &[Edge]) -> Vec<String> {
     for Edge { from, to, test } in edges {
         let allowed = layers.get(from.as_str()).copied().unwrap_or_default();
         let excepted =
-            UTILITIES.contains(&to.as_str()) || *test && TESTS_ONLY.contains(&(from, to));
-        if crates.contains(to) && !allowed.contains(&to.as_str()) && !excepted {
+            has(UTILITIES, to) || *test && (from == to || TESTS_ONLY.contains(&(from, to)));
+        if crates.contains(to) && !has(allowed, to) && !excepted {
             wrong.push(format!("{from} must not depend on {to}"));
         }
         let reserved = RESERVED.iter().find(|(name, _)| name == to);
         if let Some((_, owners)) = reserved
-            && !owners.contains(&from.as_str())
+            && !has(owners, from)
         {
-            wrong.push(format!("{from} must not depend on {to}: only {owners:?} may"));
+            wrong.push(format!("{from} must not depend on {to}: only {owners} may"));
         }
     }
     wrong
+}
+
+/// The directories of the crates below `crates/`, by name.
+fn directories() -> io::Result<BTreeMap<String, PathBuf>> {
+    let mut queue = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates")];
+    let mut found = BTreeMap::new();
+    while let Some(directory) = queue.pop() {
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            if entry.path().join("Cargo.toml").exists() {
+                found.insert(entry.file_name().to_string_lossy().into_owned(), entry.path());
+            } else {
+                queue.push(entry.path());
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn workspace() -> anyhow::Result<(BTreeSet<String>, Vec<Edge>)> {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.toml");
     let metadata = MetadataCommand::new().manifest_path(manifest).no_deps().exec()?;
     let packages = metadata.workspace_packages();
-    let crates = packages.iter().map(|package| package.name.to_string()).collect();
+    let short = |name: &str| name.trim_start_matches("quorate-").to_owned();
+    let crates = packages.iter().map(|package| short(&package.name)).collect();
     let edges = packages.iter().flat_map(|package| {
-        package.dependencies.iter().map(|dependency| Edge {
-            from: package.name.to_string(),
-            to: dependency.name.clone(),
+        package.dependencies.iter().map(move |dependency| Edge {
+            from: short(&package.name),
+            to: short(&dependency.name),
             test: dependency.kind == DependencyKind::Development,
         })
     });
@@ -451,13 +193,13 @@ fn the_check_finds_what_is_wrong() -> anyhow::Result<()> {
     let edge = |from: &str, to: &str, test| Edge { from: from.into(), to: to.into(), test };
     let (mut crates, mut edges) = workspace()?;
     let good = violations(&crates, &edges).len();
-    edges.push(edge("quorate-registry", "quorate-raftstore", false));
-    edges.push(edge("quorate-objects", "openraft", true));
-    edges.push(edge("quorate-cli", "bollard", false));
-    edges.push(edge("quorate-api", "quorate-client", false));
-    edges.push(edge("quorate-testkit", "quorate", true));
-    edges.push(edge("quorate-api", "quorate-controllers", true));
-    crates.insert("quorate-new".into());
+    edges.push(edge("registry", "raftstore", false));
+    edges.push(edge("objects", "openraft", true));
+    edges.push(edge("cli", "bollard", false));
+    edges.push(edge("api", "client", false));
+    edges.push(edge("testkit", "quorate", true));
+    edges.push(edge("api", "controllers", true));
+    crates.insert("new".into());
     let wrong = violations(&crates, &edges);
     assert_eq!(wrong.len() - good, 7, "{wrong:#?}");
     Ok(())

@@ -3,10 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
 /// These, and every crate of ours that they depend on.
-const WORKSTATION: &[&str] = &["quorate-workstation"];
+const WORKSTATION: &[&str] = &["workstation"];
 
 /// Parts of the names of crates that need Linux, or give unchecked access to it.
 const LINUX_CRATES: &[&str] =
@@ -62,15 +61,14 @@ fn needs_linux(line: &str) -> bool {
 #[test]
 fn a_workstation_needs_no_linux() -> anyhow::Result<()> {
     let (ours, edges) = crate::workspace()?;
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let crates = crate::directories()?;
     let (mut queue, mut seen, mut files) = (WORKSTATION.to_vec(), BTreeSet::new(), Vec::new());
     while let Some(name) = queue.pop() {
         assert!(!LINUX_CRATES.iter().any(|part| name.contains(part)), "{name} needs Linux");
         if ours.contains(name) && seen.insert(name) {
             let used = edges.iter().filter(|edge| edge.from == name && !edge.test);
             queue.extend(used.map(|edge| edge.to.as_str()));
-            let directory = crates.join(name.trim_start_matches("quorate-")).join("src");
-            crate::seams::sources(&directory, &mut files)?;
+            crate::seams::sources(&crates[name].join("src"), &mut files)?;
         }
     }
     for file in files {
