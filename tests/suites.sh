@@ -21,8 +21,9 @@ cd "${self%/*}/.."
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorate-target} PATH=$PATH:/usr/sbin
 export QUORATE_SYSTEM=${SYSTEM:-debian-13} PYTHONPATH=$PWD/tests/machines:$PWD/tests/week PYTHONDONTWRITEBYTECODE=1
 
-# The commit of the last release.
-RELEASED=1b057ef
+# The commit of the last release, and of the newest one whose clusters need a migration.
+RELEASED=b6d30a3
+MIGRATED=1b057ef
 
 OWN_BUILD="advisories cargo-install dist fuzz nft packaging simulate-damage simulate-zones"
 OWN_MACHINES="$OWN_BUILD arm64 cgroup2 chaos chaos-encrypted guards operations slow tutorial unnoticed"
@@ -35,7 +36,7 @@ PACKAGE_PARTS=(
 )
 RELEASE_PARTS=(
     lab systemd "SYSTEM=debian-12 systemd" sandbox "SYSTEM=debian-12 sandbox" hosts "SYSTEM=debian-13-docker-26 hosts" "SYSTEM=debian-12 hosts" cgroup2 tutorial
-    recovery upgrade upgrade-apply "releases adoption team failures data kills" "PACKAGE= releases steps" failover unnoticed recipes
+    recovery upgrade migration upgrade-apply "releases adoption team failures data kills" "PACKAGE= releases steps" failover unnoticed recipes
     week standbys zones small-third year drills storage conformance chaos "PACKAGE= chaos clocks random" chaos-encrypted outages
     network-faults nft guards "PACKAGE= operations" "PACKAGE= slow" simulate-damage simulate-zones fuzz packaging dist arm64
     cargo-install advisories
@@ -119,6 +120,15 @@ suite_upgrade() {
     use_package
     e2e --run-ignored all --no-capture install::upgrade:: the_manual_works
     tests/upgrade/run.sh
+}
+
+suite_migration() {
+    local binary
+    use_old_package
+    binary=$(tools/install/old-release.sh $MIGRATED)
+    QUORATE_MIGRATED_PACKAGE=$(tests/machines/package.sh "$binary" "$work/migrated")
+    export QUORATE_MIGRATED_PACKAGE
+    on_package tests/upgrade/migration.sh
 }
 
 suite_slow() {

@@ -13,6 +13,7 @@ has() { # has JQ_FILTER COMMAND...
     jq -en "input | $1" <<<"$json" || { echo "expected $1 in $json" && false; }
 }
 
+now() { date --utc +%FT%TZ; }
 fetch() { ws "curl --fail --silent --show-error --max-time 10 $*"; }
 https_works() { prints shop-page fetch --resolve "$host:443:192.0.2.$1" "https://$host/"; }
 certificate() { ws "openssl s_client -connect 192.0.2.$1:443 -servername $host </dev/null 2>/dev/null | openssl x509 -noout -fingerprint"; }
@@ -106,14 +107,14 @@ restores() { # restores SERVICE BACKUP TEXT
         eventually prints "^$3\$" quorate compose exec -T "$1" cat /data/file
 }
 
-check_volume() { # check_volume SERVICE new|first: which backup to restore
-    local backup text=round-$round pod
-    check "$1 has new data" write_volume "$1" $text
+check_volume() { # check_volume SERVICE new|first [TEXT]: which backup to restore
+    local backup text=${3:-round-$round} pod
+    check "$1 has new data" write_volume "$1" "$text"
     check "it is backed up" shop volume backup "shop-$1" --timeout "${timeout}s"
     backup=$(newest_backup "$1")
     [ "$2" = new ] || backup=${first_backup[$1]} text=original
     check "no container has restarted" none_restarted
-    check "the $2 backup is restored" restores "$1" "$backup" $text
+    check "the $2 backup is restored" restores "$1" "$backup" "$text"
     pod=$(running | grep -e "$1")
     baseline=$(grep -v -e "$1" <<<"$baseline")$'\n'$pod
 }
@@ -134,5 +135,13 @@ check_features() { # check_features CLI SERVICE new|first SINCE
     check_schedules "$4"
     check "no other container has restarted" none_restarted
     check "no certificate was ordered again" prints "^$first_orders\$" orders
-    check "the cluster is healthy" eventually healthy
+}
+
+restore_old_snapshot() { # restore_old_snapshot TEXT: what store-m2 has
+    step "a restore in place of the old release's snapshot, at $SECONDS s"
+    cli=new
+    check "a later object exists" shop create configmap later
+    check "the snapshot is restored" quorate restore /root/old.snapshot --yes
+    check "that object is gone" has 'all(.items[]; .metadata.name != "later")' shop get configmaps
+    check "the volume that was restored since keeps its data" prints "^$1\$" quorate compose exec -T store-m2 cat /data/file
 }

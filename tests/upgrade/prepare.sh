@@ -34,9 +34,9 @@ prepare_clients() {
             tar -c -C base . | docker import - base:1"
 }
 
-install_old_release() {
+install_old_release() { # install_old_release PACKAGE
     step "a cluster of the old release"
-    lab package "$QUORATE_OLD_PACKAGE" old
+    lab package "$1" old
     check "the workstation has S3" prepare_workstation
     check "and the clients" prepare_clients
     check "m1 to m4 have the old package" everywhere install_on old
@@ -46,7 +46,7 @@ install_old_release() {
     check "the cluster is healthy" eventually healthy
 }
 
-enable_features() { # enable_features ROUNDS
+enable_features() { # enable_features ROUNDS TRAEFIK_KIND
     local n
     step "its features, at $SECONDS s"
     check "Traefik's namespace is created" quorate create namespace traefik
@@ -56,7 +56,7 @@ enable_features() { # enable_features ROUNDS
     check "the base image is pushed" shop image push base:1
     # One for each round, so that a node has to fetch it then.
     for n in $(seq "$1"); do check "original:$n is pushed" push_image "original:$n"; done
-    check "Traefik runs" quorate rollout status deployment/traefik -n traefik
+    check "Traefik runs" quorate rollout status "$2/traefik" -n traefik
     check "ACME is enabled" quorate acme enable --directory "https://192.0.2.$workstation:14000/dir" --ca-file /srv/shared/ca.crt --accept-terms
     check "there is an address pool" \
         quorate create configmap load-balancer-pool -n kube-system --from-literal=addresses=$floating-$spare_floating

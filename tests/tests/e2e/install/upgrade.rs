@@ -1,6 +1,7 @@
 //! A cluster that the previous release installed is upgraded, rolled back, upgraded again and
 //! finalized, with running pods and under write load. `make suite NAME=upgrade` runs it.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -68,13 +69,16 @@ impl Upgrade {
     /// Restarts processes one by one with the same command and another binary.
     async fn switch(&self, names: &[&str], binary: &Path) -> Result<()> {
         for name in names {
-            let before = version(&self.wait_healthy("a healthy cluster", |_| true).await?, name);
+            self.wait_healthy("a healthy cluster", |_| true).await?;
             self.stop(name).await?;
             self.cluster.start_with(name, binary)?;
-            let changed = |status: &Value| version(status, name) != before;
-            let status = self.wait_healthy(&format!("{name} has another version"), changed).await?;
+            // Both binaries may report the same release.
+            let running = format!("/proc/{}/exe", self.cluster.pid(name)?);
+            let inode = |path: &Path| path.metadata().map(|file| file.ino()).ok();
+            let has_switched = |_: &Value| inode(Path::new(&running)) == inode(binary);
+            self.wait_healthy(&format!("{name} runs {}", binary.display()), has_switched).await?;
             self.writers.wait_acknowledged_after(Instant::now()).await?;
-            println!("{name}: {before} -> {}", version(&status, name));
+            println!("{name} runs {}", binary.display());
         }
         Ok(())
     }
@@ -133,13 +137,6 @@ impl Upgrade {
         ensure!(restarts.is_empty(), "restarted containers: {restarts:#?}");
         writer::check(&self.cluster.client()?, &label, &journal).await
     }
-}
-
-/// The version that `quorate status` shows for a master or a node.
-fn version(status: &Value, name: &str) -> Value {
-    let rows = ["masters", "nodes"].into_iter().filter_map(|list| status[list].as_array());
-    let row = rows.flatten().find(|row| row["name"] == name);
-    row.map(|row| row["version"].clone()).unwrap_or_default()
 }
 
 fn last_line(text: &str) -> &str {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientOptions};
 use quorate_test_programs::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
-use quorate_testkit::process::Output;
+use quorate_testkit::process::{Output, has};
 use quorate_testkit::{TestCluster, wait_for};
 use tokio::process::{Child, Command};
 
@@ -369,6 +369,13 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
             }
             let current = at(cluster, &master, &["version", "-o", "json"]).await?.json()?;
             ensure!(current["clusterVersion"] == newest, "{current}");
+            if version < 4 {
+                wait_for("the way back", WAIT_TIMEOUT, async || {
+                    let status = at(cluster, &master, &["status"]).await?.ok()?;
+                    has(&status, &["quorate snapshot restore ", "_pre-migration.snapshot"])
+                })
+                .await?;
+            }
             at(cluster, &master, &["upgrade", "finalize", "--dry-run"]).await?.ok()?;
             at(cluster, &master, &["upgrade", "finalize"]).await?.ok()?;
             at(cluster, &master, &["create", "namespace", "after"]).await?.ok()?;

@@ -103,6 +103,7 @@ impl Joiner<'_> {
     async fn join_node(&self) -> Result<()> {
         let (machine, units) = (&self.machine, [Unit::Agent]);
         check_host(self.context, machine, &units, &[], &self.token.masters).await?;
+        self.inspect().await?;
         let (tls, joined) = self.new_certificate(&machine.name, None).await?;
         if machine.has_unfinished_init()? {
             machine.undo_unfinished_init(self.context)?;
@@ -118,9 +119,7 @@ impl Joiner<'_> {
     async fn join_master(&self, no_agent: bool) -> Result<()> {
         let (machine, units) = (&self.machine, init::units(no_agent));
         check_host(self.context, machine, units, &[], &self.token.masters).await?;
-        if machine.identity(Unit::Master)?.is_some() {
-            self.check_master_data(&self.inspect().await?.cluster_id)?;
-        }
+        self.check_master_data(&self.inspect().await?.cluster_id)?;
         // First, so that no member is added if the node's name is taken.
         let node = match no_agent {
             true => None,
@@ -163,11 +162,18 @@ impl Joiner<'_> {
         })
     }
 
-    /// Asks for the cluster's ID, masters and CA bundle, and changes nothing.
+    /// Asks for the cluster's ID, masters and CA bundle, and changes nothing. Fails if it is too old.
     async fn inspect(&self) -> Result<v1::JoinResponse> {
         let name = self.machine.name.clone();
         let request = v1::JoiningNode { name, inspect: true, ..v1::JoiningNode::default() };
-        Ok(self.call(JoinRole::Node(request)).await?)
+        let cluster = self.call(JoinRole::Node(request)).await?;
+        if cluster.cluster_version < quorate_cli::error::OLDEST_CLUSTER_VERSION {
+            return Err(CliError::local(
+                "the cluster is too old for this release: join with the masters' release, or upgrade \
+                 them first as `quorate upgrade plan` says",
+            ));
+        }
+        Ok(cluster)
     }
 
     /// Asks for a node certificate with a new key. `master` is the master on this machine.

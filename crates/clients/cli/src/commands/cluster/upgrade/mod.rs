@@ -6,15 +6,14 @@ mod plan;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
-use quorate_client::Code;
+use clap::{Args, Subcommand};
 use quorate_objects::duration;
 use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::operation;
-use crate::output::print;
+use crate::output::{JsonFormat, print};
 
 /// Arguments of `quorate upgrade`.
 #[derive(Args, Debug)]
@@ -30,7 +29,7 @@ enum Action {
     Plan {
         /// Output format
         #[arg(long, short)]
-        output: Option<Format>,
+        output: Option<JsonFormat>,
     },
     /// Restart the masters and agents whose binary was replaced, one at a time, and stop at the first
     /// failure. Install the new package on every machine first
@@ -48,11 +47,6 @@ enum Action {
     },
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
-}
-
 impl Upgrade {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         match self.action {
@@ -63,25 +57,19 @@ impl Upgrade {
     }
 }
 
-async fn show_plan(context: &Context, output: Option<Format>) -> Result<ExitCode> {
+async fn show_plan(context: &Context, output: Option<JsonFormat>) -> Result<ExitCode> {
     let report =
         Box::pin(super::status::health(&context.cluster()?, context.hooks.find_process)).await?;
     let plan = plan::Plan::new(&report, context.hooks.version);
     match output {
-        Some(Format::Json) => print::data(&print::to_json(&serde_json::to_value(&plan)?)?)?,
+        Some(JsonFormat::Json) => print::data(&print::to_json(&serde_json::to_value(&plan)?)?)?,
         None => print::text(&plan.render())?,
     }
     Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn apply(context: &Context, timeout: Duration) -> Result<ExitCode> {
-    let client = context.client()?;
-    if Box::pin(client.status()).await?.cluster_version < operation::FIRST_VERSION {
-        return Err(CliError::local(
-            "this command needs cluster version 4: for this upgrade, restart the masters and agents \
-             as `quorate upgrade plan` says",
-        ));
-    }
+    let client = context.supported_client().await?;
     let work = Work::Upgrade { timeout_seconds: operation::seconds(timeout) };
     operation::run(&client, CLUSTER_NAMESPACE, work).await?;
     eprintln!("Run `quorate upgrade finalize` once you no longer need to roll back.");
@@ -89,10 +77,7 @@ async fn apply(context: &Context, timeout: Duration) -> Result<ExitCode> {
 }
 
 async fn finalize(context: &Context, dry_run: bool) -> Result<ExitCode> {
-    let done = match context.client()?.finalize_upgrade(dry_run).await {
-        Err(error) if error.code == Code::Unimplemented => return Err(too_old(context).await),
-        done => done?,
-    };
+    let done = context.client()?.finalize_upgrade(dry_run).await?;
     let (from, to) = (done.previous_version, done.cluster_version);
     print::line(&match (from == to, dry_run) {
         (true, _) => format!("the cluster version is already {to}"),
@@ -102,19 +87,4 @@ async fn finalize(context: &Context, dry_run: bool) -> Result<ExitCode> {
         (false, false) => format!("raised the cluster version from {from} to {to}"),
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// The error when the master that answered does not know the call.
-async fn too_old(context: &Context) -> CliError {
-    let report = async { super::status::versions(&context.cluster()?).await };
-    let masters = report.await.map(|report| report.masters).unwrap_or_default();
-    let old =
-        masters.iter().filter(|master| master.reachable && master.newest_cluster_version == 1);
-    let mut reasons: Vec<_> = old
-        .map(|master| format!("master {} runs an older release: upgrade it", master.name))
-        .collect();
-    if reasons.is_empty() {
-        reasons.push("a master runs an older release: see `quorate version`".into());
-    }
-    CliError::local(format!("cannot finalize the upgrade: {}", reasons.join("; ")))
 }

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::commands::cluster::status::{Master, Report};
 use crate::commands::release::is_older;
-use crate::operation::FIRST_VERSION;
+use crate::error::OLDEST_CLUSTER_VERSION;
 use crate::output::table;
 
 /// The state of an upgrade, and its next step.
@@ -31,7 +31,7 @@ pub struct Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Step {
-    /// The cluster must recover first.
+    /// The cluster must recover first, or is too old for a rolling upgrade.
     Wait,
     Masters,
     Agents,
@@ -83,7 +83,6 @@ impl Plan {
         };
         (plan.step, plan.next, plan.advice) = plan.next_step(report, newest);
         if matches!(plan.step, Step::Masters | Step::Agents)
-            && report.cluster_version >= FIRST_VERSION
             && report.masters.iter().all(|master| master.serving)
         {
             plan.advice = format!(
@@ -107,6 +106,14 @@ impl Plan {
         if let Some(newer) = self.masters.iter().find(|master| is_older(target, &master.version)) {
             let Component { name, version, .. } = newer;
             return wait(format!("{name} runs {version}: run this command with that release"));
+        }
+        if report.cluster_version < OLDEST_CLUSTER_VERSION {
+            return wait(format!(
+                "restart no single master: {target} cannot run beside masters below cluster version \
+                 {OLDEST_CLUSTER_VERSION}. Either upgrade them to release 0.4 and run `quorate upgrade \
+                 finalize` first; or stop all masters, and start them with {target} \
+                 (docs/reference/upgrades.md)"
+            ));
         }
         let ailing = report.masters.iter().find(|master| !master.serving);
         if let Some(Component { name, .. }) = self.masters.iter().find(|master| master.outdated) {

@@ -13,7 +13,7 @@ fn cluster(versions: &[&str]) -> Report {
         reachable: !version.is_empty(),
         serving: !version.is_empty(),
         version: (*version).to_owned(),
-        newest_cluster_version: if *version == NEW { 3 } else { 1 },
+        newest_cluster_version: if *version == NEW { 5 } else { 4 },
         ..Master::default()
     };
     let masters: Vec<Master> = versions.iter().enumerate().map(master).collect();
@@ -26,7 +26,7 @@ fn cluster(versions: &[&str]) -> Report {
     }));
     Report {
         leader: "m1".into(),
-        cluster_version: 1,
+        cluster_version: 4,
         quorum,
         verdict: Verdict { quorum, masters: judged, ..Verdict::default() },
         masters,
@@ -50,7 +50,7 @@ fn followers_come_first_then_the_leader_the_agents_and_finalize() {
     assert_eq!(next(&report), (Step::Agents, "n1".into()));
     report.nodes[0].version = NEW.into();
     assert_eq!(next(&report).0, Step::Finalize);
-    report.cluster_version = 3;
+    report.cluster_version = 5;
     assert_eq!(next(&report).0, Step::Done);
 }
 
@@ -83,14 +83,18 @@ fn nodes_that_were_not_listed_do_not_count_as_upgraded() {
 
 #[test]
 fn apply_is_named_where_it_works() {
-    let names_apply = |cluster_version, versions: &[&str]| {
-        let report = Report { cluster_version, ..cluster(versions) };
-        Plan::new(&report, NEW).advice.contains("upgrade apply")
-    };
-    assert!(names_apply(4, &[OLD; 3]));
-    assert!(!names_apply(3, &[OLD; 3]));
-    assert!(!names_apply(4, &[NEW; 3]));
-    assert!(!names_apply(4, &[OLD, "", OLD, OLD, OLD]));
+    let names_apply =
+        |versions: &[&str]| Plan::new(&cluster(versions), NEW).advice.contains("upgrade apply");
+    assert!(names_apply(&[OLD; 3]));
+    assert!(!names_apply(&[NEW; 3]));
+    assert!(!names_apply(&[OLD, "", OLD, OLD, OLD]));
+}
+
+#[test]
+fn an_old_cluster_gets_both_ways_forward() {
+    let plan = Plan::new(&Report { cluster_version: 3, ..cluster(&[OLD; 3]) }, NEW);
+    assert!(plan.step == Step::Wait && plan.next.is_empty());
+    assert!(plan.advice.contains("upgrade finalize") && plan.advice.contains("stop all masters"));
 }
 
 #[test]
