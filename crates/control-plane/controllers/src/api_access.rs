@@ -216,7 +216,7 @@ pub(crate) async fn set_endpoints(
 
 /// Groups the masters' addresses into one subset per port, sorted. URLs with a hostname are
 /// skipped, because endpoints must be IP addresses.
-fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
+pub(crate) fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
     for url in urls {
         let address = url.split_once("://").map(|(_, rest)| rest.trim_end_matches('/'));

@@ -8,7 +8,7 @@ use quorate_registry::{EventKind, ObjectEvent, RegistryOptions};
 use serde_json::json;
 
 use super::*;
-use crate::fake::{Cluster, WAIT_TIMEOUT};
+use crate::fake::{Cluster, WAIT_TIMEOUT, options};
 use crate::framework::{ControllerError, Key, Requeue, key_of};
 
 /// Events kept per kind in the watch ring buffer.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::*;
-use crate::fake::{Cluster, deployment, manifest, template};
+use crate::fake::{Cluster, deployment, manifest, options, template};
 use crate::manager::LeaderOptions;
 
 static RC: &Kind = &kinds::REPLICATION_CONTROLLER;
