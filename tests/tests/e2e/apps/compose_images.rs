@@ -50,8 +50,8 @@ async fn up_follows_a_local_tag(cluster: &TestCluster) -> Result<()> {
         [("1", &["up", "-d"][..]), ("2", &["up", "-d"]), ("3", &["up", "-d", "--push"])]
     {
         let dockerfile = format!("FROM {WEB_IMAGE}\nENV RELEASE={release}");
-        let built = run("docker", &["build", "--quiet", "--tag", tag, "-"], &[], Some(&dockerfile));
-        ids.push(built.await?.ok()?.trim().to_owned());
+        let build = ["build", "--quiet", "--tag", tag, "-"];
+        ids.push(run("docker", &build, &[], Some(&dockerfile)).await?.ok()?.trim().to_owned());
         let output = app.compose(up).await?;
         ensure!(output.stderr.contains("Pushed ") == up.contains(&"--push"), "{output}");
         output.ok()?;

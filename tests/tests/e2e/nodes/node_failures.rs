@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, name, node_of};
+use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{TestCluster, docker, process};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
