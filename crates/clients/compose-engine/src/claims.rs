@@ -53,7 +53,8 @@ pub fn listed_by<'a>(
 pub fn is_restored(claim: &Object) -> bool {
     claim.typed::<PersistentVolumeClaim>().is_ok_and(|claim| {
         matches!(Restore::of(&claim), Ok(Some(_)))
-            || Record::of(&claim).is_ok_and(|record| record.restored.is_some())
+            || Record::of(&claim)
+                .is_ok_and(|record| record.restored.is_some() || record.is_restoring())
     })
 }
 

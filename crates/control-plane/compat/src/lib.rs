@@ -8,6 +8,8 @@ mod volumes;
 
 use quorate_controllers::CompatHooks;
 
+pub use self::volumes::reset_record_copy;
+
 /// What the controller manager runs for the sake of earlier releases.
 pub const HOOKS: CompatHooks = CompatHooks {
     migrate: |context| {

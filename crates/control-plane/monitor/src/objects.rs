@@ -48,6 +48,7 @@ impl ObjectReader {
         seen.ingresses = list(cache, reported);
         seen.claims = list(cache, reported);
         seen.volumes = list(cache, reported);
+        seen.volume_backups = list(cache, reported);
         seen.storage_classes = list(cache, reported);
         seen.attachments = list(cache, reported);
         seen.operations = list(cache, reported);

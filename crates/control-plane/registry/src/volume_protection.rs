@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
+use quorate_objects::own::volume_backup::{VolumeBackup, records};
 use quorate_objects::volume_protection::{Protection, assess};
 use quorate_objects::{Typed, time};
 
@@ -14,10 +15,12 @@ impl Cache {
     pub fn volume_protection(&self) -> Vec<Protection> {
         let claims = decoded::<PersistentVolumeClaim>(self);
         let (volumes, namespaces) = (decoded::<PersistentVolume>(self), decoded::<Namespace>(self));
+        let backups = decoded::<VolumeBackup>(self);
         assess(
             claims.iter().map(|claim| &**claim),
             volumes.iter().map(|volume| &**volume),
             namespaces.iter().map(|namespace| &**namespace),
+            records(backups.iter().map(|one| &**one)),
             time::timestamp(),
         )
     }

@@ -12,7 +12,9 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
 use quorate_health::receivers;
 use quorate_objects::own::operation::{Operation, Phase};
-use quorate_objects::{kinds, own, volume_backup};
+use quorate_objects::own::volume_backup::VolumeBackup;
+use quorate_objects::volume_backup::{Policy, Restore};
+use quorate_objects::{kinds, own, storage, volume_backup};
 use quorate_registry::{Consistency, DeleteOptions, Registry, WriteOptions};
 
 use crate::{AdminError, Result};
@@ -23,16 +25,19 @@ const RESTORE_VOLUMES_MARKER: &str = "restore-volumes";
 const REHEARSAL_MARKER: &str = "rehearsal";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Resets the backup record that a snapshot has in the PVC itself, and returns whether it speaks of backups.
+type ResetCopy = fn(&mut PersistentVolumeClaim) -> bool;
+
 /// Does what `init` has asked for, and retries until it succeeds. On any other start it returns at
 /// once.
-pub async fn finish_rebuild(data_dir: &Path, registry: &Registry) {
-    while let Err(error) = Box::pin(attempt(data_dir, registry)).await {
+pub async fn finish_rebuild(data_dir: &Path, registry: &Registry, reset_copy: ResetCopy) {
+    while let Err(error) = Box::pin(attempt(data_dir, registry, reset_copy)).await {
         tracing::warn!(%error, "failed to prepare the volumes of a rebuilt cluster; retrying");
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn attempt(data_dir: &Path, registry: &Registry) -> Result<()> {
+async fn attempt(data_dir: &Path, registry: &Registry, reset_copy: ResetCopy) -> Result<()> {
     // The pods of a restored webhook cannot be running yet.
     let options = WriteOptions { skip_plugins: true, ..WriteOptions::default() };
     if data_dir.join(REHEARSAL_MARKER).exists() {
@@ -43,7 +48,7 @@ async fn attempt(data_dir: &Path, registry: &Registry) -> Result<()> {
     }
     if data_dir.join(RESTORE_VOLUMES_MARKER).exists() {
         registry.sync_cache(Consistency::Linearizable).await?;
-        Box::pin(request_restores(registry, &options)).await?;
+        Box::pin(request_restores(registry, &options, reset_copy)).await?;
         clear(data_dir, RESTORE_VOLUMES_MARKER)?;
     }
     Ok(())
@@ -72,15 +77,32 @@ async fn remove_receivers(registry: &Registry) -> Result<()> {
     Ok(registry.sync_cache(Consistency::Linearizable).await?)
 }
 
-async fn request_restores(registry: &Registry, options: &WriteOptions) -> Result<()> {
+/// Holds back the pods of each PVC that may have backups, until the newest is restored.
+async fn request_restores(
+    registry: &Registry,
+    options: &WriteOptions,
+    reset_copy: ResetCopy,
+) -> Result<()> {
     Box::pin(forget_progress(registry, options)).await?;
     let kind = &kinds::PERSISTENT_VOLUME_CLAIM;
     for object in registry.cache().list(kind, None) {
         let (namespace, name) = (object.namespace(), object.name());
         let parent = registry.cache().get(&kinds::NAMESPACE, "", namespace);
         let parent = parent.and_then(|parent| parent.typed::<Namespace>().ok());
+        let stored = registry.cache().get(&own::volume_backup::KIND, namespace, name);
+        let is_known = stored.is_some_and(|it| {
+            it.typed::<VolumeBackup>().ok().is_none_or(|it| it.status.may_have_backups())
+        });
         let request = |claim: &mut PersistentVolumeClaim| {
-            volume_backup::request_recovery(claim, parent.as_deref())
+            // The first backup may be younger than the snapshot.
+            let is_scheduled = storage::volume_of(claim).is_some()
+                && matches!(Policy::of(claim, parent.as_deref()), Ok(Some(_)));
+            let has_backups = reset_copy(claim) || is_known || is_scheduled;
+            volume_backup::request_restore(
+                &mut claim.metadata,
+                &Restore { recovery: true, ..Restore::default() },
+            );
+            has_backups && claim.metadata.deletion_timestamp.is_none()
         };
         match registry.modify(kind, namespace, name, options, request).await {
             Ok(_) => {}
@@ -94,8 +116,7 @@ async fn request_restores(registry: &Registry, options: &WriteOptions) -> Result
     Ok(())
 }
 
-/// Ends the snapshot's operations, whose volumes are lost. The leader derives the VolumeBackups from
-/// the PVCs again.
+/// Ends the snapshot's operations, whose volumes are lost.
 async fn forget_progress(registry: &Registry, options: &WriteOptions) -> Result<()> {
     let end = |operation: &mut Operation| {
         let is_open = !operation.status.phase.is_finished();
@@ -106,8 +127,12 @@ async fn forget_progress(registry: &Registry, options: &WriteOptions) -> Result<
     for one in registry.cache().list(&own::operation::KIND, None) {
         registry.modify_status(one.kind, one.namespace(), one.name(), options, end).await?;
     }
+    let reset = |object: &mut VolumeBackup| {
+        object.status.forget_progress();
+        true
+    };
     for one in registry.cache().list(&own::volume_backup::KIND, None) {
-        registry.delete(one.kind, one.namespace(), one.name(), &DeleteOptions::default()).await?;
+        registry.modify_status(one.kind, one.namespace(), one.name(), options, reset).await?;
     }
     Ok(())
 }

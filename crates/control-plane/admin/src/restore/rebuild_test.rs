@@ -42,15 +42,20 @@ async fn restores_are_requested_once_and_only_on_request() {
     let ((registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
     add_claim(&registry, "db", "@daily").await;
     add_claim(&registry, "cache", volume_backup::OFF).await;
-    finish_rebuild(dir.path(), &registry).await;
+    add_claim(&registry, "manual", volume_backup::OFF).await;
+    let (metadata, status) =
+        (json!({"name": "manual", "namespace": "default"}), json!({"destination": "1"}));
+    add(&registry, json!({"apiVersion": "quorate.dev/v1", "kind": "VolumeBackup", "metadata": metadata, "status": status})).await;
+    finish_rebuild(dir.path(), &registry, |_| false).await;
     assert!(!is_held(&registry, "db").await);
 
     fs::write(dir.path().join(RESTORE_VOLUMES_MARKER), "").unwrap();
-    finish_rebuild(dir.path(), &registry).await;
+    finish_rebuild(dir.path(), &registry, |_| false).await;
     assert!(is_held(&registry, "db").await && !is_held(&registry, "cache").await);
+    assert!(is_held(&registry, "manual").await);
 
     add_claim(&registry, "later", "@daily").await;
-    finish_rebuild(dir.path(), &registry).await;
+    finish_rebuild(dir.path(), &registry, |_| false).await;
     assert!(!is_held(&registry, "later").await);
 }
 
@@ -59,7 +64,7 @@ async fn a_rehearsal_makes_the_destination_read_only() {
     let ((registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
     let marker = dir.path().join(REHEARSAL_MARKER);
     fs::write(&marker, "").unwrap();
-    finish_rebuild(dir.path(), &registry).await;
+    finish_rebuild(dir.path(), &registry, |_| false).await;
     assert!(!marker.exists(), "a cluster without a destination must start");
 
     let (namespace, name) = volume_backup::SECRET;
@@ -69,7 +74,7 @@ async fn a_rehearsal_makes_the_destination_read_only() {
     });
     add(&registry, secret).await;
     fs::write(&marker, "").unwrap();
-    finish_rebuild(dir.path(), &registry).await;
+    finish_rebuild(dir.path(), &registry, |_| false).await;
     let stored = registry.get(&kinds::SECRET, namespace, name, Consistency::Linearizable).await;
     let secret = stored.unwrap().typed::<Secret>().unwrap();
     assert!(volume_backup::Destination::of(&secret).unwrap().read_only);
@@ -83,7 +88,7 @@ async fn only_a_rehearsal_loses_its_receivers() {
     add(&registry, json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata})).await;
     for (marker, is_kept) in [(RESTORE_VOLUMES_MARKER, true), (REHEARSAL_MARKER, false)] {
         fs::write(dir.path().join(marker), "").unwrap();
-        finish_rebuild(dir.path(), &registry).await;
+        finish_rebuild(dir.path(), &registry, |_| false).await;
         assert_eq!(registry.cache().get(&kinds::SECRET, namespace, name).is_some(), is_kept);
     }
 }

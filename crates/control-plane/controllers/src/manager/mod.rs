@@ -52,7 +52,7 @@ use crate::nodes::{
 use crate::operations;
 use crate::quotas::Quotas;
 use crate::rebalance::Rebalance;
-use crate::storage::{Attachments, EphemeralClaims, PvcBinder, VolumeLeases, Volumes};
+use crate::storage::{Attachments, EphemeralClaims, PvcBinder, Volumes};
 use crate::workloads::cron_job::CronJobs;
 use crate::workloads::daemon_set::DaemonSets;
 use crate::workloads::deployment::Deployments;
@@ -277,7 +277,6 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("token-cleaner", &|c| Arc::new(BootstrapTokens { context: c }));
     add("persistentvolume-controller", &|c| Arc::new(PvcBinder::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));
-    add("persistentvolume-controller", &|c| Arc::new(VolumeLeases::new(c)));
     add("attachdetach-controller", &|c| Arc::new(Attachments::new(c)));
     add("ephemeral-volume-controller", &|c| Arc::new(EphemeralClaims::new(c)));
     if let Some(access) = &options.api {

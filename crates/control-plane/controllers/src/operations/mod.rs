@@ -5,7 +5,7 @@ mod network;
 mod releases;
 mod runner;
 mod upgrade;
-mod volumes;
+pub mod volumes;
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use quorate_objects::own::operation::Type;
 use quorate_scheduler::SchedulerOptions;
 
 pub use self::releases::deploy_steps;
-use self::runner::{History, Journal, Runner};
-pub use self::runner::{OperationOptions, Run, Step, StepError, StepResult};
+use self::runner::Runner;
+pub use self::runner::{OperationOptions, Run, Step, StepError, StepResult, cancel};
 pub use self::upgrade::{Machines, upgrade_steps};
 use crate::framework::context::Context;
 use crate::framework::controller::Controller;
@@ -36,10 +36,10 @@ pub(crate) fn build(
         (Type::EncryptNetwork, network::encrypt()),
         (Type::DecryptNetwork, network::decrypt()),
     ]);
-    let journal = Arc::new(Journal::new(Arc::clone(context)));
-    let history = Arc::new(History(Arc::clone(&journal)));
-    let requests = Arc::new(volumes::requests::Requests(Arc::clone(&journal)));
-    let deploys = Arc::new(releases::Releases(Arc::clone(&journal)));
+    let runner = Runner::new(Arc::clone(context), options, volumes::likely_node);
+    let history = runner.controller();
+    let schedules = Arc::new(volumes::schedule::Schedules(Arc::clone(context)));
+    let deploys = Arc::new(releases::Releases(Arc::clone(context)));
     let retention = Arc::new(releases::Retention::new(Arc::clone(context)));
-    (Runner::new(journal, options, volumes::likely_node), [history, requests, deploys, retention])
+    (runner, [history, schedules, deploys, retention])
 }

@@ -12,7 +12,6 @@ mod attachments;
 mod claims;
 mod ephemeral;
 mod identity;
-mod leases;
 mod swap;
 mod volumes;
 
@@ -21,7 +20,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub use attachments::Attachments;
 pub use claims::PvcBinder;
 pub use ephemeral::EphemeralClaims;
-pub use leases::VolumeLeases;
 pub use swap::{replaced_by, retained, swap_all, swap_back};
 pub use volumes::Volumes;
 

@@ -245,118 +245,6 @@ async fn default_class_is_assigned_retroactively() {
     leader.stop().await.unwrap();
 }
 
-const OPERATION: &str = "volume-lease-test";
-
-/// An operation that holds the PVC `data`, which is on one node, and has a staging PVC on the other.
-/// Returns the old PV's name and the other node.
-async fn begin_operation(cluster: &Cluster) -> (String, String) {
-    begin_operation_with(cluster, &json!({})).await
-}
-
-async fn begin_operation_with(cluster: &Cluster, staging_spec: &Value) -> (String, String) {
-    cluster.create(claim("data", &json!({}))).await;
-    let uses = json!({"persistentVolumeClaim": {"claimName": "data"}});
-    cluster.create(pod_with("user", &uses)).await;
-    cluster.until("it runs", |c| node_of(c, "user").is_some()).await;
-    cluster.until("it is bound", |c| phase(c, "data").as_deref() == Some("Bound")).await;
-    let nodes = cluster.registry.cache().list(&kinds::NODE, None);
-    let source = node_of(cluster, "user").unwrap();
-    let target = nodes.iter().find(|node| node.name() != source).unwrap().name().to_owned();
-    let old = volumes(cluster)[0]["metadata"]["name"].as_str().unwrap().to_owned();
-    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
-        "metadata": {"name": OPERATION, "namespace": "default"}, "spec": {}});
-    let uid = cluster.create(lease).await.value()["metadata"]["uid"].clone();
-    let mut staging = claim("staging", staging_spec);
-    staging["metadata"]["labels"] = json!({volume_access::OPERATION_LABEL: OPERATION});
-    staging["metadata"]["annotations"] = json!({storage::SELECTED_NODE: target});
-    staging["metadata"]["ownerReferences"] = json!([
-        {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "name": OPERATION, "uid": uid},
-    ]);
-    cluster.create(staging).await;
-    cluster.until("it is staged", |c| phase(c, "staging").as_deref() == Some("Bound")).await;
-    let hold = |claim: &mut Value| {
-        claim["metadata"]["annotations"][volume_access::HOLD] = json!(OPERATION);
-    };
-    cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "data", hold).await;
-    cluster.create(pod_with("next", &uses)).await;
-    cluster.until("a new pod is held back", |c| c.dump().contains("is being moved")).await;
-    (old, target)
-}
-
-async fn commit(cluster: &Cluster, swaps: Value) {
-    let annotate = |lease: &mut Value| {
-        lease["metadata"]["annotations"][volume_access::SWAP] = json!(swaps.to_string());
-    };
-    cluster.change(&kinds::LEASE, OPERATION, annotate).await;
-}
-
-/// The name of the only PV, once the operation has ended and the held pod runs.
-async fn remaining_volume(cluster: &Cluster) -> String {
-    let is_over = |c: &Cluster| {
-        node_of(c, "next").is_some() && phase(c, "staging").is_none() && volumes(c).len() == 1
-    };
-    cluster.until("the operation has ended", is_over).await;
-    assert_eq!(cluster.get(&kinds::LEASE, OPERATION), None);
-    volumes(cluster)[0]["metadata"]["name"].as_str().unwrap().to_owned()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn next_leader_finishes_a_committed_swap() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
-    let (old, target) = begin_operation(&cluster).await;
-    leader.stop().await.unwrap();
-    commit(&cluster, json!([{"claim": "data", "from": old, "staging": "staging"}])).await;
-    let leader = start(&cluster).await;
-    assert_ne!(remaining_volume(&cluster).await, old);
-    assert_eq!(node_of(&cluster, "next"), Some(target));
-    cluster.until("the old pod is gone", |c| c.get(&kinds::POD, "user").is_none()).await;
-    leader.stop().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn swap_is_all_or_nothing() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
-    let (old, _) = begin_operation(&cluster).await;
-    let swap = |claim: &str| json!({"claim": claim, "from": old, "staging": "staging"});
-    commit(&cluster, json!([swap("data"), swap("deleted")])).await;
-    assert_eq!(remaining_volume(&cluster).await, old);
-    leader.stop().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn swap_cannot_enlarge_a_pvc() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
-    let large = json!({"resources": {"requests": {"storage": "1Ti"}}});
-    let (old, _) = begin_operation_with(&cluster, &large).await;
-    commit(&cluster, json!([{"claim": "data", "from": old, "staging": "staging"}])).await;
-    assert_eq!(remaining_volume(&cluster).await, old);
-    leader.stop().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn next_leader_finishes_half_a_swap() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
-    let (old, target) = begin_operation(&cluster).await;
-    leader.stop().await.unwrap();
-    commit(&cluster, json!([{"claim": "data", "from": old, "staging": "staging"}])).await;
-    let get = |name: &str| cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, name).unwrap();
-    let new = get("staging")["spec"]["volumeName"].as_str().unwrap().to_owned();
-    let take_over = |volume: &mut Value| {
-        volume["spec"]["claimRef"] =
-            json!({"namespace": "default", "name": "data", "uid": get("data")["metadata"]["uid"]});
-        volume["metadata"]["annotations"][volume_access::REPLACES] = json!(old);
-    };
-    cluster.change(&kinds::PERSISTENT_VOLUME, &new, take_over).await;
-    let leader = start(&cluster).await;
-    assert_eq!(remaining_volume(&cluster).await, new);
-    assert_eq!(node_of(&cluster, "next"), Some(target));
-    leader.stop().await.unwrap();
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn staging_pvc_takes_no_existing_pv() {
     let cluster = Cluster::new(1).await;
@@ -364,21 +252,10 @@ async fn staging_pvc_takes_no_existing_pv() {
     cluster.create(class("mine", storage::PROVISIONER, "Delete", false)).await;
     cluster.create(static_volume("filled", "mine", "1Gi", &json!({}))).await;
     let mut staging = claim("staging", &json!({"storageClassName": "mine"}));
-    staging["metadata"]["labels"] = json!({volume_access::OPERATION_LABEL: OPERATION});
+    staging["metadata"]["labels"] = json!({volume_access::OPERATION_LABEL: "move"});
     cluster.create(staging).await;
     cluster.until("it is bound", |c| phase(c, "staging").as_deref() == Some("Bound")).await;
     assert_eq!(volumes(&cluster).len(), 2, "it has a new PV");
-    leader.stop().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn abandoned_operation_releases_its_pods() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
-    let (old, _) = begin_operation(&cluster).await;
-    let shorten = |lease: &mut Value| lease["spec"]["leaseDurationSeconds"] = json!(1);
-    cluster.change(&kinds::LEASE, OPERATION, shorten).await;
-    assert_eq!(remaining_volume(&cluster).await, old);
     leader.stop().await.unwrap();
 }
 

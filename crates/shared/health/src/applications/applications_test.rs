@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use quorate_objects::volume_backup::{Record, SCHEDULE};
+use quorate_objects::volume_backup::SCHEDULE;
 use quorate_objects::{acme, pushed_image, storage, time};
 use quorate_proto::v1;
 use serde::de::DeserializeOwned;
@@ -35,6 +35,7 @@ pub(super) fn cluster() -> Observations {
         nodes: listed(nodes),
         pods: listed([]),
         namespaces: listed([]),
+        volume_backups: listed([]),
         ..Observations::default()
     }
 }
@@ -110,11 +111,10 @@ fn a_failed_backup_counts_with_or_without_a_schedule() {
     let judged = |annotations: Value| {
         let mut claim = json!({"metadata": meta("db", 5), "spec": {"volumeName": "pv"}});
         claim["metadata"]["annotations"] = annotations;
-        let mut claim = serde_json::from_value(claim).unwrap();
-        Record { uid: "db".into(), error: Some("full".into()), ..Record::default() }
-            .store(&mut claim);
+        let status = json!({"uid": "db", "error": "full"});
+        let volume_backups = listed([json!({"metadata": meta("db", 5), "status": status})]);
         let volumes = listed([json!({"metadata": {"name": "pv"}})]);
-        brief(&Observations { claims: Seen::Known(vec![Arc::new(claim)]), volumes, ..cluster() })
+        brief(&Observations { claims: listed([claim]), volumes, volume_backups, ..cluster() })
     };
     assert_eq!(judged(json!({SCHEDULE: "@daily"})), "VolumeBackupFailing db");
     assert_eq!(judged(json!({})), "VolumeBackupFailing db");
@@ -189,7 +189,8 @@ fn only_the_last_finished_run_of_a_cron_job_counts() {
 #[test]
 fn a_partly_undone_deploy_counts_until_a_later_one_succeeds() {
     let deploy = |project: &str, age: i64, phase: &str| {
-        json!({"metadata": {"name": project, "generateName": "deploy-"}, "spec": {"project": project},
+        json!({"metadata": {"name": project, "generateName": "deploy-"},
+            "spec": {"type": "Deploy", "project": project},
             "status": {"phase": phase, "partlyUndone": phase == "Failed",
                 "startTime": ago(age + 5), "completionTime": ago(age)}})
     };

@@ -66,6 +66,7 @@ fn not_observed(observed: &Observations) -> Option<Finding> {
         missing("nodes", &observed.nodes),
         missing("PVCs", &observed.claims),
         missing("PVs", &observed.volumes),
+        missing("VolumeBackups", &observed.volume_backups),
         missing("StorageClasses", &observed.storage_classes),
         missing("VolumeAttachments", &observed.attachments),
         missing("images", &observed.images),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
+use quorate_objects::own::volume_backup::records;
 use quorate_objects::volume_backup::{OFF, Problem, Record, SCHEDULE};
 use quorate_objects::volume_protection::{CHANGED, Protection, assess, home_node, stranded};
 use quorate_objects::{csi, storage};
@@ -13,7 +14,8 @@ use super::{Nodes, STUCK_SECONDS, codes, has_lasted, is_down, items};
 use crate::model::{Code, Finding, Observations, Subject};
 
 pub(super) fn findings(observed: &Observations, nodes: &Nodes<'_>) -> Vec<Finding> {
-    let Observations { claims, volumes, namespaces, now, .. } = observed;
+    let Observations { claims, volumes, namespaces, volume_backups, now, .. } = observed;
+    let record_of = records(items(volume_backups));
     let homes: BTreeMap<&str, &str> = items(volumes)
         .filter_map(|it| Some((it.metadata.name.as_deref()?, home_node(it)?)))
         .collect();
@@ -24,7 +26,7 @@ pub(super) fn findings(observed: &Observations, nodes: &Nodes<'_>) -> Vec<Findin
             Some(_) if claim.metadata.deletion_timestamp.is_some() => return None,
             Some(volume) => {
                 let home = *homes.get(volume)?;
-                let why = stranded(claim, home, nodes.get(home).copied(), *now)?;
+                let why = stranded(claim, &record_of(claim), home, nodes.get(home).copied(), *now)?;
                 (&codes::VOLUME_UNAVAILABLE, why, home)
             }
         };
@@ -33,15 +35,16 @@ pub(super) fn findings(observed: &Observations, nodes: &Nodes<'_>) -> Vec<Findin
         Some(code.finding(subject, cause).on_machine(machine))
     };
     let mut found: Vec<Finding> = items(claims).filter_map(placement).collect();
-    if volumes.known().is_some() && namespaces.known().is_some() {
+    if volumes.known().is_some() && namespaces.known().is_some() && volume_backups.known().is_some()
+    {
         let machines: BTreeMap<Subject, String> =
             found.iter().map(|it| (it.subject.clone(), it.machine.clone())).collect();
-        let all = assess(items(claims), items(volumes), items(namespaces), *now);
+        let all = assess(items(claims), items(volumes), items(namespaces), &record_of, *now);
         found.extend(all.iter().flat_map(|one| protection(one, &machines)));
         let unscheduled: BTreeSet<Subject> =
             all.iter().filter(|one| !one.scheduled).map(subject_of).collect();
         let manual = items(claims).filter(|claim| unscheduled.contains(&Subject::of(*claim)));
-        found.extend(manual.filter_map(failed_manual_backup));
+        found.extend(manual.filter_map(|claim| failed_manual_backup(claim, record_of(claim))));
     }
     found.extend(items(&observed.attachments).filter_map(|one| attachment(one, nodes, *now)));
     found
@@ -72,11 +75,12 @@ fn subject_of(state: &Protection) -> Subject {
 }
 
 /// Nothing retries it, so it counts until a backup succeeds or the user accepts the risk.
-fn failed_manual_backup(claim: &PersistentVolumeClaim) -> Option<Finding> {
-    if claim.metadata.annotations.as_ref()?.get(SCHEDULE).is_some_and(|it| it == OFF) {
+fn failed_manual_backup(claim: &PersistentVolumeClaim, record: Record) -> Option<Finding> {
+    let schedule = claim.metadata.annotations.as_ref().and_then(|all| all.get(SCHEDULE));
+    if schedule.is_some_and(|it| it == OFF) {
         return None;
     }
-    let (subject, problem) = (Subject::of(claim), Problem::Failed(Record::of(claim).ok()?.error?));
+    let (subject, problem) = (Subject::of(claim), Problem::Failed(record.error?));
     let cause = format!("PVC {}/{}: {problem}", subject.namespace, subject.name);
     let remedy = "run `quorate volume backup` again, or give this PVC the schedule `off`";
     Some(codes::VOLUME_BACKUP_FAILING.finding(subject, cause).with_remedy(remedy))

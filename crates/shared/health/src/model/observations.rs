@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttachment};
 use quorate_objects::own::operation::Operation;
+use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_proto::v1::{ActiveFault, ListImagesResponse, ProbeResponse, StatusResponse};
 
 use super::Finding;
@@ -92,6 +93,7 @@ pub struct Observations {
     pub tls_secrets: Seen<Vec<TlsSecret>>,
     pub claims: Listed<PersistentVolumeClaim>,
     pub volumes: Listed<PersistentVolume>,
+    pub volume_backups: Listed<VolumeBackup>,
     pub storage_classes: Listed<StorageClass>,
     pub attachments: Listed<VolumeAttachment>,
     pub images: Seen<ListImagesResponse>,

@@ -1,8 +1,5 @@
 //! Maintenance of a PVC's content: the *holder pod* that mounts it, the *hold* that keeps its other
 //! pods from starting, and the *staging PVC* whose PV is swapped in for its own.
-//!
-//! Each belongs to an *operation*. One that the CLI of release 0.3 drives is named after a Lease, and ends when that
-//! is no longer renewed.
 
 use std::collections::BTreeMap;
 
@@ -30,14 +27,8 @@ pub const RSYNC: &str = "rsync";
 /// PV annotation: the PV whose PVC this one takes over, or has taken over.
 pub const REPLACES: &str = "quorate.dev/replaces";
 
-/// Prefix of the names of operations' Leases.
+/// Prefix of the Leases that own the holder pods and staging PVCs of a client's own move.
 pub const LEASE_PREFIX: &str = "volume-lease-";
-/// An operation ends when its Lease has not changed for this long, or for its own duration if less.
-pub const LEASE_SECONDS: u64 = 30;
-/// Lease annotation, by which the leader shows that it knows operations.
-pub const ACCEPTED: &str = "quorate.dev/accepted";
-/// Lease annotation: a JSON list of [`Swap`]s. Writing it commits the operation.
-pub const SWAP: &str = "quorate.dev/swap-volumes";
 
 /// The sandbox image, which every agent can make.
 pub const HOLDER_IMAGE: &str = "quorate/pause:2";

@@ -13,7 +13,7 @@ use super::volume_backup::{self, OFF, Policy, Problem, Record, SCHEDULE};
 
 /// How many PVCs a [`Summary`] names in each list.
 const MAX_NAMED: usize = 10;
-/// Whoever can edit a PVC can write its errors.
+/// Errors contain the output of users' hooks.
 const MAX_MESSAGE_CHARS: usize = 500;
 /// Annotation of the empty PVC that stands for a bind mount of Compose.
 pub const PINNED_PATH: &str = "compose.quorate.dev/pinned-path";
@@ -49,6 +49,7 @@ pub fn assess<'a>(
     claims: impl IntoIterator<Item = &'a PersistentVolumeClaim>,
     volumes: impl IntoIterator<Item = &'a PersistentVolume>,
     namespaces: impl IntoIterator<Item = &'a Namespace>,
+    record_of: impl Fn(&PersistentVolumeClaim) -> Record,
     now: Timestamp,
 ) -> Vec<Protection> {
     let volumes: HashMap<_, _> = volumes.into_iter().map(|it| (name(&it.metadata), it)).collect();
@@ -59,9 +60,8 @@ pub fn assess<'a>(
         let namespace = meta.namespace.clone().unwrap_or_default();
         let parent = namespaces.get(namespace.as_str()).copied();
         let volume = storage::volume_of(claim).and_then(|name| volumes.get(name).copied());
-        // This also reports a record that cannot be read.
-        let problem = volume_backup::problem(claim, volume, parent, now);
-        let record = Record::of(claim).unwrap_or_default();
+        let record = record_of(claim);
+        let problem = volume_backup::problem(claim, record.clone(), volume, parent, now);
         let backup = volume.and_then(|volume| record.restorable(volume));
         let last_backup = backup.map(|backup| backup.time.0.as_second());
         let changed = backup.is_some_and(|it| it.changed == Some(true)) && !record.has_restore_hook;
@@ -124,6 +124,7 @@ pub fn home_node(volume: &PersistentVolume) -> Option<&str> {
 #[must_use]
 pub fn stranded(
     claim: &PersistentVolumeClaim,
+    record: &Record,
     home: &str,
     node: Option<&Node>,
     now: Timestamp,
@@ -133,10 +134,9 @@ pub fn stranded(
         Some(_) => "is not ready",
         None => "was deleted",
     };
-    let remedy = match Record::of(claim).as_ref().map(|record| record.backups.first()) {
-        Err(error) => error.to_string(),
-        Ok(None) => "it has no known backup".to_owned(),
-        Ok(Some(backup)) => format!(
+    let remedy = match record.backups.first() {
+        None => "it has no known backup".to_owned(),
+        Some(backup) => format!(
             "if that machine is lost, run `quorate volume restore -n {} {} --node NODE` (the newest \
              backup is {} old)",
             claim.metadata.namespace.as_deref().unwrap_or_default(),

@@ -37,7 +37,13 @@ fn summary(claims: &[PersistentVolumeClaim], volume: Value, annotations: Value) 
     let volume: PersistentVolume = serde_json::from_value(volume).unwrap();
     let namespace = json!({"metadata": {"name": "shop", "annotations": annotations}});
     let namespace: Namespace = serde_json::from_value(namespace).unwrap();
-    Summary::of(&assess(claims, [&volume], [&namespace], Timestamp::from_second(NOW).unwrap()))
+    Summary::of(&assess(
+        claims,
+        [&volume],
+        [&namespace],
+        Record::copy_in,
+        Timestamp::from_second(NOW).unwrap(),
+    ))
 }
 
 #[test]
@@ -123,14 +129,15 @@ fn output_is_bounded() {
 fn a_stranded_claim_points_to_its_backup() {
     let at = |second: i64| Timestamp::from_second(second).unwrap();
     let saved = recorded("db", 23, Record::default());
-    let gone = stranded(&saved, "n1", None, at(NOW)).unwrap();
+    let record = Record::copy_in(&saved);
+    let gone = stranded(&saved, &record, "n1", None, at(NOW)).unwrap();
     assert!(gone.contains("was deleted") && gone.contains("restore -n shop db --node"), "{gone}");
-    let down = stranded(&claim("db", json!({})), "n1", Some(&Node::default()), at(NOW));
+    let down = stranded(&saved, &Record::default(), "n1", Some(&Node::default()), at(NOW));
     assert_eq!(down.unwrap(), "on node n1, which is not ready; it has no known backup");
     let ready =
         json!({"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let ready: Node = serde_json::from_value(ready).unwrap();
-    assert_eq!(stranded(&saved, "n1", Some(&ready), at(NOW)), None);
+    assert_eq!(stranded(&saved, &record, "n1", Some(&ready), at(NOW)), None);
 }
 
 #[test]

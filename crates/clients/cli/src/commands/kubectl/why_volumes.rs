@@ -6,6 +6,7 @@ use quorate_objects::k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod,
 };
 use quorate_objects::k8s_openapi::api::storage::v1::CSINode;
+use quorate_objects::volume_backup::Record;
 use quorate_objects::{Typed as _, csi, kinds, pod, storage, time, volume_protection};
 use serde::Serialize;
 use serde_json::Value;
@@ -70,7 +71,13 @@ async fn stranded(client: &Client, claim: &PersistentVolumeClaim) -> Option<Stri
         Err(error) if error.is_not_found() => None,
         found => Some(found.ok()?),
     };
-    volume_protection::stranded(claim, home, node.as_ref(), time::timestamp())
+    volume_protection::stranded(
+        claim,
+        &Record::copy_in(claim),
+        home,
+        node.as_ref(),
+        time::timestamp(),
+    )
 }
 
 /// The external provisioner that the PVC waits for, if it is on no node.

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_objects::duration;
-use quorate_objects::volume_backup::{self, BACKUP_REQUEST, BackupRequest};
+use quorate_objects::own::operation::{BackUp, Work};
+use quorate_objects::volume_backup::{self, BACKUP_REQUEST, BackupRequest, Record, VERIFY_FAILED};
 use quorate_objects::volume_protection::CHANGED;
 
 use super::claim_name::parse_claim;
-use super::request::{Claim, check_masters, new_id, record};
+use super::request::{Claim, new_id};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::{print, size};
@@ -27,22 +28,36 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub async fn run(self, context: &Context) -> Result<()> {
-        let client = context.client()?;
-        check_masters(&client).await?;
-        let claim = Claim { client: &client, namespace: context.namespace(), name: &self.claim };
+    /// Has the backup made, and returns the record with its outcome.
+    async fn request(&self, claim: Claim<'_>) -> Result<Record> {
+        let found = claim.get().await?;
+        if volume_backup::Restore::of(&found) != Ok(None)
+            || claim.record(&found).await?.is_restoring()
+        {
+            return Err(CliError::local("the PVC is being restored"));
+        }
+        let spec =
+            BackUp { claim: self.claim.clone(), verify: Some(self.verify), ..BackUp::default() };
+        if let Some(operation) = claim.start(Work::BackUpVolume(spec)).await? {
+            let error = claim.follow(&operation, self.timeout).await?.error;
+            let error = error.filter(|why| why != VERIFY_FAILED);
+            return Ok(Record { error, ..claim.record(&found).await? });
+        }
         let request = serde_json::to_string(&BackupRequest { id: new_id(), verify: self.verify })?;
         let asked = claim.modify(|claim| {
-            if volume_backup::Restore::of(claim) != Ok(None) {
-                return Err(CliError::local("the PVC is being restored"));
-            }
             let annotations = claim.metadata.annotations.get_or_insert_default();
             annotations.insert(BACKUP_REQUEST.to_owned(), request.clone());
             Ok(())
         });
         asked.await?;
         let done = claim.wait(self.timeout, |claim| BackupRequest::of(claim).is_none()).await?;
-        let record = record(&done)?;
+        Ok(Record::copy_in(&done))
+    }
+
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let client = context.client()?;
+        let claim = Claim { client: &client, namespace: context.namespace(), name: &self.claim };
+        let record = Box::pin(self.request(claim)).await?;
         if let Some(error) = &record.error {
             return Err(CliError::local(format!("the backup of {} failed: {error}", self.claim)));
         }

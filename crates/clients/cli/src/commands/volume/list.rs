@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
-use quorate_client::{Client, ClientError, Code, ListOptions};
+use quorate_client::{Client, ClientError, ListOptions};
 use quorate_objects::k8s_openapi::api::core::v1::{
     Namespace, PersistentVolume, PersistentVolumeClaim,
 };
 use quorate_objects::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quorate_objects::own::operation::Type;
-use quorate_objects::own::volume_backup::VolumeBackup;
+use quorate_objects::own::operation::Work;
+use quorate_objects::own::volume_backup::{VolumeBackup, records};
 use quorate_objects::volume_backup::{Policy, Record, problem};
 use quorate_objects::{storage, time};
 use serde::Serialize;
@@ -106,13 +106,18 @@ impl List {
 
     async fn one(&self, claim: Claim<'_>, now: Timestamp) -> Result<Vec<Entry>> {
         let Claim { client, namespace, name } = claim;
-        let check = || operation::run(client, namespace, claim.spec(Type::CheckBackups));
+        let check =
+            || operation::run(client, namespace, Work::CheckBackups { claim: name.to_owned() });
         if self.refresh {
             check().await?;
         }
         let missing = match claim.get().await {
             Err(error) if error.is_not_found() => error,
-            found => return entries(client, &[found?], now).await,
+            found => {
+                let found = found?;
+                let record = claim.record(&found).await?;
+                return entries(client, &[found], |_| record.clone(), now).await;
+            }
         };
         if !self.refresh
             && let Err(error) = check().await
@@ -132,10 +137,19 @@ impl List {
     async fn all(&self, client: &Client, namespace: &str, now: Timestamp) -> Result<Vec<Entry>> {
         let namespace = if self.all_namespaces { "" } else { namespace }.to_owned();
         let options = ListOptions { namespace, ..ListOptions::default() };
-        let mut all = entries(client, &client.list_as(&options).await?, now).await?;
+        let claims: Vec<PersistentVolumeClaim> = client.list_as(&options).await?;
+        let listed = client.list_as::<VolumeBackup>(&options).await;
+        let copies: Vec<_> = claims.iter().map(VolumeBackup::copy_in).collect();
+        let mut all =
+            entries(client, &claims, records(copies.iter().chain(listed.iter().flatten())), now)
+                .await?;
         if self.output.is_none() {
-            let listed = client.list_as::<VolumeBackup>(&options).await.inspect_err(warn_unread);
-            for entry in listed.unwrap_or_default().into_iter().map(Entry::of_deleted) {
+            for entry in listed
+                .inspect_err(warn_unread)
+                .unwrap_or_default()
+                .into_iter()
+                .map(Entry::of_deleted)
+            {
                 if all
                     .iter()
                     .all(|one| (&one.namespace, &one.name) != (&entry.namespace, &entry.name))
@@ -149,8 +163,7 @@ impl List {
 }
 
 fn warn_unread(error: &ClientError) {
-    // Masters of earlier releases do not know the kind.
-    if !error.is_not_found() && error.code != Code::InvalidArgument {
+    if !error.is_not_found() {
         eprintln!("Warning: failed to read the backups of deleted PVCs: {}", error.message);
     }
 }
@@ -158,6 +171,7 @@ fn warn_unread(error: &ClientError) {
 async fn entries(
     client: &Client,
     claims: &[PersistentVolumeClaim],
+    record_of: impl Fn(&PersistentVolumeClaim) -> Record,
     now: Timestamp,
 ) -> Result<Vec<Entry>> {
     let (mut namespaces, mut entries) = (BTreeMap::new(), Vec::new());
@@ -176,12 +190,12 @@ async fn entries(
             namespaces.insert(namespace.clone(), found.ok());
         }
         let parent = namespaces.get(&namespace).and_then(Option::as_ref);
-        // The problem says so if it cannot be read.
-        let status = Record::of(claim).unwrap_or_default();
+        let status = record_of(claim);
         entries.push(Entry {
             name: claim.metadata.name.clone().unwrap_or_default(),
             schedule: Policy::of(claim, parent).ok().flatten().map(|policy| policy.text),
-            problem: problem(claim, volume, parent, now).map(|problem| problem.to_string()),
+            problem: problem(claim, status.clone(), volume, parent, now)
+                .map(|problem| problem.to_string()),
             deleted: false,
             backed_up: volume.map(|volume| status.restorable(volume).is_some()),
             status,

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use quorate_client::ListOptions;
-use quorate_objects::own::operation::{Spec, Type};
+use quorate_objects::own::operation::Work;
 use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::volume_backup::Leftover;
 
@@ -92,8 +92,7 @@ impl Prune {
             confirm("Remove them for good?", "removed").await?;
         }
         for (claim, names) in removals {
-            let spec = Spec { remove: Some(names), ..claim.spec(Type::PruneBackups) };
-            if let Err(error) = operation::run(&client, claim.namespace, spec).await {
+            if let Err(error) = prune(claim, Some(names)).await {
                 failures.push(format!("{}/{}: {}", claim.namespace, claim.name, error.message()));
             }
         }
@@ -101,8 +100,13 @@ impl Prune {
     }
 }
 
+async fn prune(claim: Claim<'_>, remove: Option<Vec<String>>) -> Result<()> {
+    let work = Work::PruneBackups { claim: claim.name.to_owned(), remove };
+    operation::run(claim.client, claim.namespace, work).await
+}
+
 async fn leftovers(claim: Claim<'_>) -> Result<Vec<Leftover>> {
-    operation::run(claim.client, claim.namespace, claim.spec(Type::PruneBackups)).await?;
+    prune(claim, None).await?;
     match claim.client.get_as::<VolumeBackup>(claim.namespace, claim.name).await {
         Err(error) if error.is_not_found() => Ok(Vec::new()),
         found => Ok(found?.status.leftovers),

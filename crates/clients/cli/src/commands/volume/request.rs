@@ -1,39 +1,23 @@
-//! Requests to the leader: annotations of a PVC, from which it creates an Operation, and which it
-//! removes when that has finished. Unlike an Operation, they work before cluster version 4.
+//! Requests to the leader: an Operation or, for a user who may not create one, an annotation of the PVC,
+//! which the leader removes when it is done.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use quorate_client::{Client, WriteOptions};
-use quorate_objects::Typed as _;
+use quorate_client::{Client, ClientError, Code, WriteOptions};
+use quorate_objects::Typed;
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use quorate_objects::own::operation::{Spec, Type};
+use quorate_objects::own::operation::{Operation, Status, Work};
+use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::volume_backup::{Record, Stage};
 use tokio::time::Instant;
 
-use crate::commands::release::is_older;
 use crate::error::{CliError, Result};
 use crate::output::progress::Progress;
 use crate::terminal;
 
-/// The first release whose masters serve requests.
-const FIRST_RELEASE: &str = "0.3.0";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_CONFLICTS: u32 = 10;
-
-/// An earlier master would ignore a request, and the hold of a move or a restore.
-pub(super) async fn check_masters(client: &Client) -> Result<()> {
-    let statuses = Box::pin(client.statuses()).await;
-    let mut reachable = statuses.into_iter().filter_map(|(_, status)| status.ok());
-    match reachable.find(|status| is_older(&status.version, FIRST_RELEASE)) {
-        Some(old) => Err(CliError::local(format!(
-            "the master {} runs release {}, and this command needs {FIRST_RELEASE}; upgrade all \
-             masters first",
-            old.name, old.version
-        ))),
-        None => Ok(()),
-    }
-}
 
 /// A PVC of the cluster.
 #[derive(Clone, Copy)]
@@ -48,9 +32,28 @@ impl Claim<'_> {
         Ok(Box::pin(self.client.get_as(self.namespace, self.name)).await?)
     }
 
-    /// The spec of an operation on it.
-    pub fn spec(self, type_: Type) -> Spec {
-        Spec { claims: Some(vec![self.name.to_owned()]), ..Spec::of(type_) }
+    /// The backup record of `found`, or its copy if the user may not read that.
+    pub async fn record(self, found: &PersistentVolumeClaim) -> Result<Record> {
+        match Box::pin(self.client.get_as::<VolumeBackup>(self.namespace, self.name)).await {
+            Ok(object) => Ok(object.status.for_claim(Some(found))),
+            Err(error) if error.is_not_found() || is_refusal(&error) => Ok(Record::copy_in(found)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Creates an operation. `None` if the user may not, or could not read its outcome.
+    pub async fn start(self, work: Work) -> Result<Option<Operation>> {
+        let Self { client, namespace, name } = self;
+        for kind in [Operation::kind(), VolumeBackup::kind()] {
+            if Box::pin(client.get(kind, namespace, name)).await.is_err_and(|it| is_refusal(&it)) {
+                return Ok(None);
+            }
+        }
+        let new = Operation::new(namespace, work).to_value()?;
+        match Box::pin(client.create(&new, &WriteOptions::default())).await {
+            Err(error) if is_refusal(&error) => Ok(None),
+            created => Ok(Some(created?.typed()?)),
+        }
     }
 
     /// Changes the PVC, starting again if the leader changes it first.
@@ -69,17 +72,42 @@ impl Claim<'_> {
         }
     }
 
-    /// Polls the PVC until it `is_done`.
+    /// Waits until the operation has finished.
+    pub async fn follow(self, operation: &Operation, timeout: Duration) -> Result<Status> {
+        let doing = |now: &Operation| {
+            let Status { phase, message, step, .. } = &now.status;
+            let text = message.as_deref().or(step.as_deref()).unwrap_or("queued");
+            (!phase.is_finished()).then(|| text.to_owned())
+        };
+        Ok(Box::pin(self.poll(operation.name(), timeout, doing)).await?.status)
+    }
+
+    /// Waits until the PVC `is_done`.
     pub async fn wait(
         self,
         timeout: Duration,
         is_done: impl Fn(&PersistentVolumeClaim) -> bool,
     ) -> Result<PersistentVolumeClaim> {
+        let doing = |now: &PersistentVolumeClaim| {
+            (!is_done(now)).then(|| activity(&Record::copy_in(now)).to_owned())
+        };
+        Box::pin(self.poll(self.name, timeout, doing)).await
+    }
+
+    /// Reads an object for as long as the leader is `doing` something for it.
+    async fn poll<T: Typed>(
+        self,
+        name: &str,
+        timeout: Duration,
+        doing: impl Fn(&T) -> Option<String>,
+    ) -> Result<T> {
         let (start, mut progress) = (Instant::now(), Progress::new());
         loop {
-            match self.get().await {
-                Ok(claim) if is_done(&claim) => return Ok(claim),
-                Ok(claim) => progress.waiting(activity(&record(&claim)?)),
+            match self.client.get_as::<T>(self.namespace, name).await.map_err(CliError::from) {
+                Ok(now) => match doing(&now) {
+                    Some(text) => progress.waiting(&text),
+                    None => return Ok(now),
+                },
                 // The work goes on while the masters are unreachable.
                 Err(CliError::Unanswered(why)) => progress.waiting(&why.message),
                 Err(error) => return Err(error),
@@ -94,8 +122,9 @@ impl Claim<'_> {
     }
 }
 
-pub(super) fn record(claim: &PersistentVolumeClaim) -> Result<Record> {
-    Record::of(claim).map_err(|error| CliError::local(error.to_string()))
+/// Whether the masters refuse the kind: to this user, or until an upgrade is finalized.
+fn is_refusal(error: &ClientError) -> bool {
+    matches!(error.code, Code::PermissionDenied | Code::InvalidArgument)
 }
 
 /// What the leader is doing for a PVC that has a request.

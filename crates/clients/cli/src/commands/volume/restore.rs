@@ -5,14 +5,14 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::{DeleteOptions, ListOptions, WriteOptions};
 use quorate_objects::k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
-use quorate_objects::own::operation::Type;
+use quorate_objects::own::operation::{self as spec, Operation, Phase, Type, Work};
 use quorate_objects::volume_backup::{self, Record, Stage, clear_restore, request_restore};
 use quorate_objects::volume_protection::PINNED_PATH;
 use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, volume_access};
 use serde_json::json;
 
 use super::claim_name::parse_claim;
-use super::request::{Claim, check_masters, confirm, new_id, record};
+use super::request::{Claim, confirm, new_id};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::operation;
@@ -54,6 +54,16 @@ pub struct Restore {
     timeout: Duration,
 }
 
+/// How a restore has ended.
+enum Outcome {
+    /// With the ID of the backup, if files changed while that was made.
+    Restored(Option<String>),
+    Failed(String),
+    /// It has failed, and holds back the PVC's pods until it succeeds.
+    Retried(String),
+    Cancelled,
+}
+
 fn parse_id(text: &str) -> Result<String, String> {
     let is_id = (1..=64).contains(&text.len()) && text.chars().all(|c| c.is_ascii_hexdigit());
     let invalid = || "must be an ID that `quorate volume list PVC` shows".to_owned();
@@ -77,9 +87,9 @@ impl Restore {
             if !self.yes {
                 confirm("Undo the restore?", "undone").await?;
             }
-            return operation::run(&client, claim.namespace, claim.spec(Type::UndoRestore)).await;
+            let undo = Work::UndoRestore { claim: self.claim.clone() };
+            return operation::run(&client, claim.namespace, undo).await;
         }
-        check_masters(&client).await?;
         let mut request = Request {
             id: new_id(),
             backup: self.backup.clone(),
@@ -87,49 +97,79 @@ impl Restore {
             node: self.node.clone(),
             ..Request::default()
         };
-        let mut is_new = false;
-        let previous = match claim.get().await {
+        let (found, operation) = match claim.get().await {
             Ok(found) => {
-                Box::pin(self.replace(claim, &found, &mut request)).await?;
-                storage::volume_of(&found).map(str::to_owned)
+                Box::pin(self.confirm(claim, &found, &mut request)).await?;
+                let operation = Box::pin(submit(claim, &found, &mut request)).await?;
+                (Some(found), operation)
             }
             Err(error) if error.is_not_found() => {
-                (request.recovery, is_new) = (true, true);
+                request.recovery = true;
                 Box::pin(self.create(claim, &request)).await?;
-                None
+                (None, None)
             }
             Err(error) => return Err(error),
         };
-        let is_pending = |claim: &PersistentVolumeClaim| matches!(Request::of(claim), Ok(Some(pending)) if pending.id == request.id);
-        let is_done = |claim: &PersistentVolumeClaim| {
-            !is_pending(claim) || record(claim).is_ok_and(|it| it.restore_error.is_some())
-        };
         let undo = format!("quorate volume restore -n {} {} --cancel", claim.namespace, claim.name);
-        let done = tokio::select! {
-            done = Box::pin(claim.wait(self.timeout, is_done)) => done?,
+        let (outcome, done) = tokio::select! {
+            ended = Box::pin(self.wait(claim, &request, operation)) => ended?,
             _ = tokio::signal::ctrl_c() => {
                 let text = format!("interrupted; the restore continues unless you run `{undo}`");
                 return Err(CliError::local(text));
             }
         };
-        let record = record(&done)?;
-        if let Some(error) = missing_backup(&record).filter(|_| is_new && is_pending(&done)) {
-            Box::pin(remove(claim, &done)).await?;
-            return Err(CliError::local(format!("{error}\nDeleted the new PVC {}.", claim.name)));
-        }
-        if let Some(path) = done.metadata.annotations.as_ref().and_then(|all| all.get(PINNED_PATH))
-            && record.restore_error.is_none()
-        {
-            eprintln!("{path} gets the restored files when its service starts.");
-        }
-        self.report(
-            &record,
-            &request,
-            is_pending(&done).then_some(undo.as_str()),
-            previous.as_deref(),
-        )
+        let name = &self.claim;
+        Err(CliError::local(match outcome {
+            Outcome::Restored(changed) => return self.report(found.as_ref(), &done, changed),
+            Outcome::Retried(error) if found.is_none() && is_missing_backup(&error) => {
+                Box::pin(remove(claim, &done)).await?;
+                format!("{error}\nDeleted the new PVC {name}.")
+            }
+            Outcome::Retried(error) => format!(
+                "{error}\nThe leader keeps trying, and holds back the pods of {name}. To stop that, \
+                 delete the PVC, or run `{undo}`."
+            ),
+            Outcome::Failed(error) => format!("{error}\n{name} is unchanged."),
+            Outcome::Cancelled => "the restore was cancelled, or replaced by another".to_owned(),
+        }))
     }
 
+    /// Waits for the operation, or else for the request in the PVC. Also returns the PVC as it is then.
+    async fn wait(
+        &self,
+        claim: Claim<'_>,
+        request: &Request,
+        operation: Option<Operation>,
+    ) -> Result<(Outcome, PersistentVolumeClaim)> {
+        if let Some(operation) = operation {
+            let (status, done) =
+                (claim.follow(&operation, self.timeout).await?, claim.get().await?);
+            let outcome = match status.error {
+                _ if status.phase == Phase::Cancelled => Outcome::Cancelled,
+                Some(error) => Outcome::Failed(error),
+                None => Outcome::Restored(claim.record(&done).await?.restored_changed),
+            };
+            return Ok((outcome, done));
+        }
+        let is_pending = |claim: &PersistentVolumeClaim| {
+            Request::of(claim).is_ok_and(|pending| pending.is_some_and(|it| it.id == request.id))
+        };
+        let is_done = |claim: &PersistentVolumeClaim| {
+            !is_pending(claim) || Record::copy_in(claim).restore_error.is_some()
+        };
+        let done = claim.wait(self.timeout, is_done).await?;
+        let record = Record::copy_in(&done);
+        let outcome = match record.restore_error {
+            Some(error) if is_pending(&done) => Outcome::Retried(error),
+            _ if record.restored.as_ref() != Some(&request.id) => Outcome::Cancelled,
+            Some(error) => Outcome::Failed(error),
+            None => Outcome::Restored(record.restored_changed),
+        };
+        Ok((outcome, done))
+    }
+
+    /// Creates the PVC with its hold and the request in one write, so that no pod starts on it while it is
+    /// empty. An Operation would be a second write.
     async fn create(&self, claim: Claim<'_>, request: &Request) -> Result<()> {
         let size = self.size.as_deref().unwrap_or("1Gi");
         let mut new: PersistentVolumeClaim = serde_json::from_value(json!({
@@ -143,8 +183,8 @@ impl Restore {
         Ok(())
     }
 
-    /// Asks the user, and then the leader, to replace the volume of an existing PVC.
-    async fn replace(
+    /// Completes the request for an existing PVC, and asks the user.
+    async fn confirm(
         &self,
         claim: Claim<'_>,
         found: &PersistentVolumeClaim,
@@ -154,7 +194,7 @@ impl Restore {
             let text = "--size and --storage-class apply only to a PVC that does not exist";
             return Err(CliError::local(text));
         }
-        let record = record(found)?;
+        let record = claim.record(found).await?;
         let is_backing_up = record.job.as_ref().is_some_and(|job| job.stage == Stage::BackingUp);
         if is_backing_up && request.from.is_none() && request.backup.is_none() {
             // The backup in progress holds the very data that is to be replaced.
@@ -181,59 +221,67 @@ impl Restore {
         if !self.yes {
             confirm("Restore?", "restored").await?;
         }
-        request.recovery = matches!(Request::of(found), Ok(Some(pending)) if pending.recovery);
-        let request = &*request;
-        let asked = claim.modify(|current| {
-            if current.metadata.uid != found.metadata.uid {
-                return Err(CliError::local("the PVC was recreated; nothing was restored"));
-            }
-            Record { restore_error: None, ..self::record(current)? }.store(current);
-            request_restore(&mut current.metadata, request);
-            Ok(())
-        });
-        asked.await
+        Ok(())
     }
 
-    /// `cancel` is the command that withdraws the request, if that is still pending.
     fn report(
         &self,
-        record: &Record,
-        request: &Request,
-        cancel: Option<&str>,
-        previous: Option<&str>,
+        before: Option<&PersistentVolumeClaim>,
+        done: &PersistentVolumeClaim,
+        changed: Option<String>,
     ) -> Result<()> {
-        let name = &self.claim;
-        let failure = match (&record.restore_error, cancel) {
-            (Some(error), Some(cancel)) => format!(
-                "{error}\nThe leader keeps trying, and holds back the pods of {name}. To stop that, \
-                 delete the PVC, or run `{cancel}`."
-            ),
-            _ if record.restored.as_ref() != Some(&request.id) => {
-                "the restore was cancelled, or replaced by another".to_owned()
-            }
-            (Some(error), None) => format!("{error}\n{name} is unchanged."),
-            (None, _) => {
-                if let Some(id) = record.restored_changed.clone() {
-                    eprintln!("Warning: {}", volume_backup::Problem::RestoredChanged(id));
-                }
-                let kept = previous.map(|volume| {
-                    format!(
-                        "; its previous volume is kept as pv/{volume}, and --undo returns to it"
-                    )
-                });
-                return print::line(&format!("{name} is restored{}", kept.unwrap_or_default()));
-            }
-        };
-        Err(CliError::local(failure))
+        if let Some(path) = done.metadata.annotations.as_ref().and_then(|all| all.get(PINNED_PATH))
+        {
+            eprintln!("{path} gets the restored files when its service starts.");
+        }
+        if let Some(id) = changed {
+            eprintln!("Warning: {}", volume_backup::Problem::RestoredChanged(id));
+        }
+        let kept = before.and_then(storage::volume_of).map(|volume| {
+            format!("; its previous volume is kept as pv/{volume}, and --undo returns to it")
+        });
+        print::line(&format!("{} is restored{}", self.claim, kept.unwrap_or_default()))
     }
 }
 
-/// The error of a restore that no retry can fix, because the user must name another backup.
-fn missing_backup(record: &Record) -> Option<&str> {
-    record
-        .restore_error
-        .as_deref()
-        .filter(|error| error.contains(" has no backup") || error.contains("--backup"))
+/// Asks the leader to restore an existing PVC, in place of any earlier restore. Returns the operation,
+/// unless the request had to go into the PVC.
+async fn submit(
+    claim: Claim<'_>,
+    found: &PersistentVolumeClaim,
+    request: &mut Request,
+) -> Result<Option<Operation>> {
+    let check = |now: &PersistentVolumeClaim| match now.metadata.uid == found.metadata.uid {
+        true => Ok(()),
+        false => Err(CliError::local("the PVC was recreated; nothing was restored")),
+    };
+    let now = claim.get().await?;
+    check(&now)?;
+    let pending = Request::of(&now);
+    if pending == Ok(None) {
+        for earlier in unfinished(claim).await {
+            // One that is committed finishes first.
+            drop(operation::cancel(claim.client, &earlier).await);
+        }
+    }
+    // Deploys wait for a PVC without a volume only if they see the request in it.
+    if pending == Ok(None) && storage::volume_of(&now).is_some() {
+        let Request { backup, from, node, lost_node, .. } = request.clone();
+        let name = claim.name.to_owned();
+        let spec = spec::Restore { claim: name, backup, from, node, lost_node, request: None };
+        if let Some(operation) = claim.start(Work::RestoreVolume(spec)).await? {
+            return Ok(Some(operation));
+        }
+    }
+    request.recovery = matches!(pending, Ok(Some(pending)) if pending.recovery);
+    let request = &*request;
+    claim.modify(|now| check(now).map(|()| request_restore(&mut now.metadata, request))).await?;
+    Ok(None)
+}
+
+/// Whether no retry can fix this error, because the user must name another backup.
+fn is_missing_backup(error: &str) -> bool {
+    error.contains(" has no backup") || error.contains("--backup")
 }
 
 /// Deletes a PVC that this command has created.
@@ -247,14 +295,19 @@ async fn remove(claim: Claim<'_>, created: &PersistentVolumeClaim) -> Result<()>
     Ok(())
 }
 
+/// The PVC's unfinished restores, as far as the user may list them.
+async fn unfinished(claim: Claim<'_>) -> Vec<Operation> {
+    let mut all = operation::unfinished(claim.client, claim.namespace).await.unwrap_or_default();
+    all.retain(|it| it.is(Type::RestoreVolume) && it.spec.work.claims() == [claim.name]);
+    all
+}
+
 /// Cancels a restore that was created as an Operation, or else removes the PVC's request.
 async fn withdraw(claim: Claim<'_>) -> Result<()> {
     if Request::of(&claim.get().await?) == Ok(None)
-        && let Ok(all) = operation::unfinished(claim.client, claim.namespace).await
-        && let Some(found) =
-            all.iter().find(|it| it.is(Type::RestoreVolume) && it.spec.claims() == [claim.name])
+        && let Some(found) = unfinished(claim).await.pop()
     {
-        return operation::cancel(claim.client, found).await;
+        return operation::cancel(claim.client, &found).await;
     }
     claim.modify(cancel).await
 }
@@ -263,7 +316,7 @@ fn cancel(claim: &mut PersistentVolumeClaim) -> Result<()> {
     if Request::of(claim) == Ok(None) {
         return Err(CliError::local("the PVC has no pending restore"));
     }
-    if record(claim)?.job.is_some_and(|job| job.stage == Stage::Swapping) {
+    if Record::copy_in(claim).job.is_some_and(|job| job.stage == Stage::Swapping) {
         return Err(CliError::local("too late: the PVC is being bound to the restored volume"));
     }
     clear_restore(&mut claim.metadata);
@@ -326,13 +379,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_missing_backup_is_final() {
-        let is_final = |error: &str| {
-            let record = Record { restore_error: Some(error.to_owned()), ..Record::default() };
-            missing_backup(&record).is_some()
-        };
-        assert!(is_final("on node n1: /backups/shop/dta has no backups"));
-        assert!(is_final("on node n1: /backups/shop/data has no backup deadbeef"));
-        assert!(!is_final("node n1 is not ready"));
+    fn only_a_missing_backup_is_missing_backup() {
+        assert!(is_missing_backup("on node n1: /backups/shop/dta has no backups"));
+        assert!(is_missing_backup("on node n1: /backups/shop/data has no backup deadbeef"));
+        assert!(!is_missing_backup("node n1 is not ready"));
     }
 }

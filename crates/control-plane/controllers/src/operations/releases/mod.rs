@@ -15,8 +15,8 @@ use quorate_registry::ObjectEvent;
 
 pub use self::deploy::deploy_steps;
 pub(super) use self::retention::Retention;
-use super::runner::Journal;
-use crate::framework::{Controller, ControllerError, Key, Requeue, key_of};
+use super::runner::cancel;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Followed by the release's UID. The name links the two, because a client can edit owner references.
 const OPERATION_PREFIX: &str = "deploy-";
@@ -26,7 +26,7 @@ fn uid(release: &Release) -> &str {
 }
 
 /// Creates the operation of an unfinished release, and cancels that of a deleted one.
-pub(super) struct Releases(pub Arc<Journal>);
+pub(super) struct Releases(pub Arc<Context>);
 
 #[async_trait]
 impl Controller for Releases {
@@ -39,18 +39,18 @@ impl Controller for Releases {
         if *object.kind == operation::KIND
             && let Some(uid) = object.name().strip_prefix(OPERATION_PREFIX)
         {
-            let all = self.0.context.registry().cache().list(&KIND, Some(object.namespace()));
+            let all = self.0.registry().cache().list(&KIND, Some(object.namespace()));
             return all.iter().filter(|one| one.uid() == uid).map(|one| key_of(one)).collect();
         }
         Vec::from_iter((*object.kind == KIND).then(|| key_of(object)))
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        self.0.context.keys(&KIND)
+        self.0.keys(&KIND)
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let context = &self.0.context;
+        let context = &self.0;
         let found = context.get::<Release>(&key.namespace, &key.name);
         let Some(release) = found.filter(|one| !one.status.phase.is_finished()) else {
             return Ok(Requeue::Done);
@@ -69,7 +69,7 @@ impl Controller for Releases {
                 Box::pin(context.change_status(&key.namespace, &key.name, fail)).await?;
             }
             Some(operation) if release.metadata.deletion_timestamp.is_some() => {
-                self.0.cancel(&operation).await?;
+                cancel(context, &operation).await?;
             }
             Some(_) => {}
             None => {

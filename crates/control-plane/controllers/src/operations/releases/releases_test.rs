@@ -1,4 +1,5 @@
 use quorate_objects::compose::PROJECT_LABEL;
+use quorate_objects::own::operation::Type;
 use quorate_objects::{Selector, Typed as _, kinds, last_applied};
 use quorate_registry::{Consistency, DeleteOptions, ListOptions, Registry, WriteOptions};
 use quorate_release::Error;

@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_objects::own::operation::{Phase, Status};
+use quorate_objects::own::operation::{Operation, Phase, Status};
 use quorate_objects::time;
 use quorate_registry::Consistency;
 use quorate_store::SKIPPED_REVISIONS;
 use tokio::time::{Instant, sleep};
 
-use super::OperationOptions;
 use super::step::{Action, CANCELLED, INHERITED, Run, Step, StepError, StepResult, shortened};
+use super::{OperationOptions, journal};
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(5);
@@ -99,7 +99,8 @@ fn can_give_up(status: &Status) -> bool {
 }
 
 fn is_cancelled(run: &Run) -> bool {
-    can_give_up(&run.status()) && run.journal.is_cancelled(&run.operation)
+    let now = || run.context().get::<Operation>(run.namespace(), run.operation.name());
+    can_give_up(&run.status()) && now().is_none_or(|now| now.is_cancelled())
 }
 
 /// Returns false if a cancellation came before the commit.
@@ -115,7 +116,7 @@ async fn enter(run: &Run, phase: Phase, step: Option<&Step>) -> bool {
 /// A deposed leader stays here until it is stopped.
 async fn save(run: &Run) -> bool {
     loop {
-        match run.journal.save(&run.operation, &run.status()).await {
+        match journal::save(run.context(), &run.operation, &run.status()).await {
             Ok(is_saved) => return is_saved,
             Err(error) if error.is_benign() => {}
             Err(error) => tracing::warn!(%error, "failed to store an operation's status; retrying"),

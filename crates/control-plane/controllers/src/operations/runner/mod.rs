@@ -9,20 +9,20 @@ mod step;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_objects::own::operation::{Operation, Status, Type};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub(super) use self::history::History;
-pub(super) use self::journal::Journal;
+use self::history::History;
+pub use self::journal::cancel;
+pub(super) use self::journal::unfinished;
 use self::queue::{Queue, Ticket};
 pub use self::step::{Run, Step, StepError, StepResult};
 use crate::framework::context::Context;
+use crate::framework::controller::Controller;
 
-/// How soon the runner notices that the upgrade was finalized.
-const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many waiting operations get a new message before the queue is examined again.
 const MESSAGES_PER_ROUND: usize = 4;
 
@@ -48,7 +48,9 @@ impl fmt::Debug for OperationOptions {
 }
 
 pub(crate) struct Runner {
-    journal: Arc<Journal>,
+    context: Arc<Context>,
+    /// Signals that an Operation has changed.
+    changed: Arc<Notify>,
     options: Arc<OperationOptions>,
     node_of: NodeOf,
     queue: Queue,
@@ -57,9 +59,14 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn new(journal: Arc<Journal>, options: OperationOptions, node_of: NodeOf) -> Self {
+    pub(super) fn new(context: Arc<Context>, options: OperationOptions, node_of: NodeOf) -> Self {
         let (queue, tasks) = (Queue::default(), JoinSet::new());
-        Self { journal, options: Arc::new(options), node_of, queue, tasks }
+        Self { context, changed: Arc::default(), options: Arc::new(options), node_of, queue, tasks }
+    }
+
+    /// The controller that wakes this runner.
+    pub(super) fn controller(&self) -> Arc<dyn Controller> {
+        Arc::new(History { context: Arc::clone(&self.context), changed: Arc::clone(&self.changed) })
     }
 
     /// Runs until `cancel`. No step is running afterwards.
@@ -70,16 +77,9 @@ impl Runner {
 
     async fn serve(&mut self) {
         loop {
-            if self.journal.is_in_memory() && self.journal.context.registry().has_own_kinds() {
-                // As after a failover, the PVCs' records bring the operations back.
-                self.tasks.shutdown().await;
-                self.queue = Queue::default();
-                self.journal.use_objects();
-            }
             self.start_admitted().await;
             tokio::select! {
-                () = self.journal.changed.notified() => {}
-                () = tokio::time::sleep(VERSION_POLL_INTERVAL), if self.journal.is_in_memory() => {}
+                () = self.changed.notified() => {}
                 Some(ended) = self.tasks.join_next() => match ended {
                     Ok(uid) => self.queue.leave(&uid),
                     // Its locks stay until the next leader.
@@ -92,12 +92,12 @@ impl Runner {
     async fn start_admitted(&mut self) {
         let mut waiting = BTreeMap::new();
         let mut tickets = Vec::new();
-        for operation in self.journal.unfinished(None) {
+        for operation in unfinished(&self.context, None) {
             let mut ticket = Ticket::of(&operation);
             if self.queue.has(&ticket.uid) {
                 continue;
             }
-            let likely = || (self.node_of)(&self.journal.context, &operation);
+            let likely = || (self.node_of)(&self.context, &operation);
             ticket.node = operation.status.node.clone().or_else(likely);
             if operation.status.phase.is_active() || operation.is_cancelled() {
                 self.spawn(ticket.uid.clone(), operation);
@@ -121,7 +121,7 @@ impl Runner {
         }
         for (operation, message) in messages.into_iter().take(MESSAGES_PER_ROUND) {
             let status = Status { message, ..operation.status.clone() };
-            if let Err(error) = self.journal.save(&operation, &status).await {
+            if let Err(error) = journal::save(&self.context, &operation, &status).await {
                 tracing::debug!(%error, "failed to record why an operation waits");
             }
         }
@@ -129,7 +129,7 @@ impl Runner {
 
     fn spawn(&mut self, uid: String, operation: Arc<Operation>) {
         let (run, options) =
-            (Run::new(Arc::clone(&self.journal), operation), Arc::clone(&self.options));
+            (Run::new(Arc::clone(&self.context), operation), Arc::clone(&self.options));
         // Task "operation": its failure is its status.
         self.tasks.spawn(async move {
             Box::pin(execute::execute(&run, &options)).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_objects::own::operation::{Operation, Type};
+use quorate_objects::own::operation::{Operation, Type, Work};
 
 // Each limit counts the operations of one type, so backups never take the room of a restore.
 const MAX_IN_CLUSTER: usize = 16;
@@ -26,19 +26,19 @@ pub(super) struct Ticket {
 
 impl Ticket {
     pub fn of(operation: &Operation) -> Self {
-        let (meta, type_) = (&operation.metadata, operation.spec.type_);
-        let locks = match type_ {
-            Some(Type::EncryptNetwork | Type::DecryptNetwork) => vec!["the pod network".to_owned()],
-            Some(Type::Deploy) => {
-                operation.spec.project.iter().map(|name| format!("the project {name}")).collect()
+        let (meta, work) = (&operation.metadata, &operation.spec.work);
+        let locks = match work {
+            Work::EncryptNetwork { .. } | Work::DecryptNetwork { .. } => {
+                vec!["the pod network".to_owned()]
             }
-            Some(type_) if !type_.has_claims() => vec!["the masters' keys".to_owned()],
-            _ => operation.spec.claims().iter().map(|name| format!("the PVC {name}")).collect(),
+            Work::Deploy { project } => vec![format!("the project {project}")],
+            _ if work.claims().is_empty() => vec!["the masters' keys".to_owned()],
+            _ => work.claims().iter().map(|name| format!("the PVC {name}")).collect(),
         };
         Self {
             uid: meta.uid.clone().unwrap_or_default(),
             namespace: operation.namespace().to_owned(),
-            type_,
+            type_: work.type_(),
             created: meta.creation_timestamp.as_ref().map(|time| time.0),
             locks,
             node: None,

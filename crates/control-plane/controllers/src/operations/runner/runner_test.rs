@@ -2,9 +2,8 @@
 
 use parking_lot::Mutex;
 use quorate_objects::Typed as _;
-use quorate_objects::own::operation::{KIND, Phase, Spec};
-use quorate_registry::{DeleteOptions, RegistryOptions, WriteOptions};
-use quorate_store::MemoryStore;
+use quorate_objects::own::operation::{BackUp, KIND, Phase, Work};
+use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
 use super::*;
@@ -35,8 +34,8 @@ fn lead(cluster: &Cluster, trace: &Trace, hanging: char, panicking: char) -> Con
 }
 
 fn manifest(name: &str) -> Value {
-    let spec = Spec { claims: Some(vec!["data".into()]), ..Spec::of(Type::BackUpVolume) };
-    let mut operation = Operation::new("default", spec);
+    let work = Work::BackUpVolume(BackUp { claim: "data".into(), ..BackUp::default() });
+    let mut operation = Operation::new("default", work);
     operation.metadata.name = Some(name.into());
     operation.to_value().unwrap()
 }
@@ -110,12 +109,4 @@ async fn clients_cannot_write_a_status() {
     assert_eq!(created.typed::<Operation>().unwrap().status, Status::default());
     let refused = cluster.registry.update_status(forged, &client).await.unwrap_err();
     assert!(refused.to_string().contains("only the masters"), "{refused}");
-}
-
-#[tokio::test]
-async fn operations_wait_for_finalizing() {
-    let cluster =
-        Cluster::on_store(MemoryStore::at_version(3), 0, RegistryOptions::default()).await;
-    let refused = cluster.registry.create(manifest("one"), &WriteOptions::default()).await;
-    assert!(refused.unwrap_err().to_string().contains("quorate upgrade finalize"));
 }

@@ -11,7 +11,6 @@ use quorate_objects::own::operation::{Line, Operation, Status, Work};
 use quorate_registry::RegistryError;
 use tokio::time::{Instant, sleep};
 
-use super::journal::Journal;
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 
@@ -107,7 +106,7 @@ impl Step {
 /// An operation that this leader runs. Cheap to clone.
 #[derive(Clone)]
 pub struct Run {
-    pub(crate) journal: Arc<Journal>,
+    context: Arc<Context>,
     /// As it was when this leader took it up.
     pub(crate) operation: Arc<Operation>,
     status: Arc<Mutex<Status>>,
@@ -119,18 +118,18 @@ pub(super) fn shortened(text: impl Display) -> String {
 }
 
 impl Run {
-    pub(super) fn new(journal: Arc<Journal>, operation: Arc<Operation>) -> Self {
+    pub(super) fn new(context: Arc<Context>, operation: Arc<Operation>) -> Self {
         let status = Arc::new(Mutex::new(operation.status.clone()));
         Self {
             repeated: Arc::new(operation.status.phase.is_active().into()),
-            journal,
+            context,
             operation,
             status,
         }
     }
 
     pub(crate) fn context(&self) -> &Context {
-        &self.journal.context
+        &self.context
     }
 
     pub(crate) fn namespace(&self) -> &str {

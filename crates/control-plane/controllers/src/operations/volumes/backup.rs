@@ -2,75 +2,60 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
-use quorate_objects::node_features::Feature;
-use quorate_objects::own::operation::Type;
+use quorate_objects::own::operation::{BackUp, Type, Work};
 use quorate_objects::volume_backup::task::{Action, Outcome, VERIFY_PARTS, Verify};
 use quorate_objects::volume_backup::{
-    BACKUP_REQUEST, Backup, BackupRequest, Keep, Lineage, PAUSE, POST_HOOK, PRE_HOOK, Problem,
-    RESTORE_HOOK, Record, Repository, Restore, Stage,
+    Backup, Keep, Lineage, PAUSE, POST_HOOK, PRE_HOOK, Problem, RESTORE_HOOK, Record, Repository,
+    Stage, VERIFY_FAILED,
 };
-use quorate_objects::volume_protection::{CHANGED, PINNED_PATH};
-use quorate_objects::{fnv, pod, storage, time, volume_access, volume_identity};
+use quorate_objects::volume_protection::CHANGED;
+use quorate_objects::{pod, storage, time, volume_access, volume_identity};
 use quorate_registry::EventType;
 
 use super::{
-    Claim, TaskInputs, able_node, destination, holder, is_block, name_of, namespace_of, node_of,
-    only_claim, record, run_task, source_of, volume_of,
+    Claim, MAX_ERROR_CHARS, StoredRecord, TaskInputs, check_node, holder, is_block, name_of,
+    namespace_of, node_of, only_claim, operations_on, record, run_task, source_of, volume_of,
+    writable_destination,
 };
 use crate::framework::context::Context;
 use crate::operations::runner::{Run, Step, StepError, StepResult};
 
 const WEEK_SECONDS: i64 = 7 * 24 * 3600;
-const MAX_ERROR_CHARS: usize = 1000;
-const VERIFY_FAILED: &str = "the backups failed verification; see `quorate volume list`";
-/// The step of a record's [`Stage::BackingUp`].
-pub(super) const SAVE: &str = "Save";
 
 pub(crate) fn steps() -> Vec<Step> {
     vec![
         Step::new("Prepare", prepare).undo(end),
-        Step::new(SAVE, save).undo(holder::remove),
+        Step::new("Save", save).undo(holder::remove),
         Step::new("Record", end).commits(),
         Step::new("CleanUp", holder::remove),
     ]
 }
 
-fn settings(context: &Context, claim: &Claim) -> StepResult<(Repository, Keep)> {
-    let destination = destination(context)?;
-    if destination.read_only {
-        return Err(StepError::failed(
-            "the destination is read-only; see `quorate volume configure`",
-        ));
-    }
-    let repository = destination.repository(namespace_of(claim), name_of(claim));
-    let keep = Keep::of(claim, context.get::<Namespace>("", namespace_of(claim)).as_deref());
-    Ok((repository.map_err(StepError::failed)?, keep.map_err(StepError::failed)?))
+fn spec(run: &Run) -> StepResult<&BackUp> {
+    let Work::BackUpVolume(spec) = run.work() else {
+        return Err(StepError::failed("not a backup"));
+    };
+    Ok(spec)
 }
 
-/// Makes the record one of the present destination. What it knows of another one is dropped.
-pub(super) fn follow_destination(
-    context: &Context,
-    namespace: &str,
-    name: &str,
-    record: &mut Record,
-) {
-    let repository = destination(context).map(|it| it.repository(namespace, name));
-    let Ok(Ok(repository)) = repository else { return };
-    let hash = format!("{:x}", fnv(repository.root.as_bytes()));
-    if !record.destination.is_empty() && record.destination != hash {
-        let Record { uid, restored, restore_error, .. } = std::mem::take(record);
-        *record = Record { uid, restored, restore_error, ..Record::default() };
-    }
-    record.destination = hash;
+fn is_scheduled(run: &Run) -> bool {
+    spec(run).is_ok_and(|spec| spec.scheduled == Some(true))
+}
+
+fn settings(context: &Context, claim: &Claim) -> StepResult<(Repository, Keep)> {
+    let repository = writable_destination(context)?.repository(namespace_of(claim), name_of(claim));
+    let keep = Keep::of(claim, context.get::<Namespace>("", namespace_of(claim)).as_deref());
+    Ok((repository.map_err(StepError::failed)?, keep.map_err(StepError::failed)?))
 }
 
 async fn prepare(run: Run) -> StepResult {
     let claim = only_claim(&run)?;
     settings(run.context(), &claim)?;
     place(&run, &claim)?;
-    let begin = |record: &mut Record, claim: &mut Claim| {
-        follow_destination(run.context(), run.namespace(), name_of(claim), record);
-        record.job = Some(record::job(&run, Stage::BackingUp));
+    let job = record::job(&run, Stage::BackingUp, spec(&run)?.request.clone());
+    let begin = |record: &mut Record, claim: &Claim| {
+        record::follow_destination(run.context(), run.namespace(), name_of(claim), record);
+        record.job = job;
     };
     record::change(&run, begin).await
 }
@@ -98,7 +83,7 @@ fn place(run: &Run, claim: &Claim) -> StepResult {
             && has_variable(one, &[PAUSE])
     });
     users.retain(|one| {
-        pod::is_active(one) && volume_access::is_placed_user(one, run.spec().claims())
+        pod::is_active(one) && volume_access::is_placed_user(one, run.work().claims())
     });
     if let Some(failing) = users.iter().find(|one| has_failing_restore_hook(one)) {
         let name = failing.metadata.name.as_deref().unwrap_or_default();
@@ -116,15 +101,13 @@ fn place(run: &Run, claim: &Claim) -> StepResult {
         return Err(StepError::Failed(format!("pod {name} has backup hooks, but is not running")));
     }
     // A manual backup goes ahead, because it may be the rescue of a pod that cannot start.
-    if pauses && run.spec().scheduled == Some(true) && !best.is_some_and(|best| is_running(best)) {
+    if pauses && is_scheduled(run) && !best.is_some_and(|best| is_running(best)) {
         return Err(StepError::retry("the pod that it would pause is starting or stopping"));
     }
     // Elsewhere, a holder pod could take a ReadWriteOnce volume from a pod that is starting.
     let beside = best.and_then(|best| pod::node_name(best)).map(str::to_owned);
     let node = beside.or_else(|| node_of(context, claim));
-    node.as_deref()
-        .map(|name| able_node(context, name, needed_feature(claim, pauses)))
-        .transpose()?;
+    node.as_deref().map(|name| check_node(context, name)).transpose()?;
     run.set(|status| {
         status.pod =
             best.filter(|best| is_running(best)).and_then(|best| best.metadata.name.clone());
@@ -133,29 +116,19 @@ fn place(run: &Run, claim: &Claim) -> StepResult {
     Ok(())
 }
 
-/// An earlier agent would take a pin for empty, and ignore the newer variables of containers.
-pub(super) fn needed_feature(claim: &Claim, has_new_variable: bool) -> Feature {
-    let is_pin =
-        claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(PINNED_PATH));
-    if is_pin || has_new_variable { Feature::BackupChecks } else { Feature::VolumeBackups }
-}
-
 async fn inputs(run: &Run) -> StepResult<TaskInputs> {
-    let (context, claim, job) =
-        (run.context(), only_claim(run)?, record::job(run, Stage::BackingUp));
+    let (context, claim, status) = (run.context(), only_claim(run)?, run.status());
     let (repository, keep) = settings(context, &claim)?;
-    let object = match &job.pod {
+    let object = match &status.pod {
         Some(name) => {
             let found = context.get::<Pod>(run.namespace(), name).filter(|one| pod::is_active(one));
             found.ok_or_else(|| StepError::Failed(format!("pod {name} was stopped")))?
         }
         None => holder::running(run, &holder::task_pod(run, &claim, &claim)).await?,
     };
-    let verify = verification(
-        &record::read(context, &claim)?,
-        run.spec().verify == Some(true),
-        job.started.0,
-    );
+    let (record, started) =
+        (StoredRecord::of(context, &claim)?.record, status.start_time.unwrap_or_else(time::now));
+    let verify = verification(&record, spec(run)?.verify == Some(true), started.0);
     let lineage = volume_of(context, &claim).as_deref().map(Lineage::of);
     Ok((object, claim, repository, Action::Backup { time: time::now(), keep, verify, lineage }))
 }
@@ -174,7 +147,7 @@ async fn save(run: Run) -> StepResult {
 
 fn note(run: &Run, claim: &Claim, record: &mut Record, outcome: Outcome) {
     let warn = |reason, text: &str| run.context().event(claim, EventType::Warning, reason, text);
-    let (started, is_scheduled) = (run.status().start_time, run.spec().scheduled == Some(true));
+    let (started, is_scheduled) = (run.status().start_time, is_scheduled(run));
     if let Some(object) =
         run.status().pod.and_then(|name| run.context().get::<Pod>(run.namespace(), &name))
     {
@@ -234,25 +207,22 @@ fn note(run: &Run, claim: &Claim, record: &mut Record, outcome: Outcome) {
     }
 }
 
-/// Records how the backup has ended, and removes its request.
+/// Records how the backup has ended.
 async fn end(run: Run) -> StepResult {
-    let error = run.status().error.filter(|why| why != VERIFY_FAILED);
-    let mut others = run.journal.unfinished(Some(run.namespace()));
-    others.retain(|one| one.is(Type::RestoreVolume) && one.spec.claims == run.spec().claims);
-    let end = |record: &mut Record, claim: &mut Claim| {
+    let (context, error) = (run.context(), run.status().error.filter(|why| why != VERIFY_FAILED));
+    let end = |record: &mut Record, claim: &Claim| {
         record::end_job(&run, record);
         if let Some(why) = &error {
-            // It has made way for a restore, and its request is served afterwards.
-            if !others.is_empty() || Restore::of(claim) != Ok(None) {
+            // Making way for a restore is no failure.
+            if run.was_cancelled()
+                && operations_on(context, claim).iter().any(|one| one.is(Type::RestoreVolume))
+            {
                 return;
             }
-            record::count_failure(run.context(), record, "");
-            run.context().event(claim, EventType::Warning, "BackupFailed", why);
+            record::count_failure(context, record, "");
+            context.event(claim, EventType::Warning, "BackupFailed", why);
         }
         record.error = error;
-        if BackupRequest::of(claim).map(|request| request.id) == run.spec().request {
-            claim.metadata.annotations.get_or_insert_default().remove(BACKUP_REQUEST);
-        }
     };
     record::change(&run, end).await
 }

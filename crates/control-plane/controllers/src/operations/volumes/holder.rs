@@ -1,17 +1,17 @@
-//! The temporary objects of an operation: holder pods and staging PVCs. They are named after the
-//! operation's ID, and owned by the PVC that they are for.
+//! The temporary objects of an operation: holder pods and staging PVCs, which are named after the
+//! operation's ID and owned by the PVC that they are for, and its holds.
 
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
     Capabilities, Node, PersistentVolume, Pod, SeccompProfile, SecurityContext,
 };
-use quorate_objects::own::operation::Type;
-use quorate_objects::volume_access::{self, Holder};
+use quorate_objects::own::operation::Work;
+use quorate_objects::volume_access::{self, HOLD, Holder};
 use quorate_objects::volume_backup::RESTORE_OPERATION;
 use quorate_objects::volume_identity::Loss;
 use quorate_objects::{Typed, kinds, node, pod, storage};
-use quorate_registry::{Object, Propagation};
+use quorate_registry::{Object, Propagation, WriteOptions};
 
 use super::{Claim, find_claim, name_of, namespace_of};
 use crate::framework::context::Context;
@@ -24,15 +24,50 @@ const NOBODY: i64 = 65_534;
 
 /// The label of the operation's objects, and the name of its hold.
 fn label(run: &Run) -> &'static str {
-    match run.spec().type_ {
-        Some(Type::RestoreVolume) => RESTORE_OPERATION,
-        Some(Type::MoveVolumes) => MOVE_OPERATION,
+    match run.work() {
+        Work::RestoreVolume(_) | Work::UndoRestore { .. } => RESTORE_OPERATION,
+        Work::MoveVolumes(_) => MOVE_OPERATION,
         _ => "backup",
     }
 }
 
 pub(super) fn object_name(run: &Run) -> String {
     format!("volume-{}-{:08x}", label(run), run.status().id)
+}
+
+/// Keeps all but the operation's own pods from starting on the PVC.
+pub(super) async fn hold(run: &Run, claim: &Claim) -> StepResult {
+    let hold = |now: &mut Claim| {
+        let annotations = now.metadata.annotations.get_or_insert_default();
+        let before = annotations.insert(HOLD.to_owned(), label(run).to_owned());
+        before.as_deref() != Some(label(run)) && now.metadata.uid == claim.metadata.uid
+    };
+    Ok(modify(run.context(), claim, hold).await?)
+}
+
+/// Removes the operation's holds.
+pub(super) async fn release(run: Run) -> StepResult {
+    for name in run.work().claims() {
+        let Some(claim) = find_claim(&run, name) else { continue };
+        let release = |now: &mut Claim| {
+            now.metadata.annotations.get_or_insert_default().remove(HOLD).as_deref()
+                == Some(label(&run))
+        };
+        modify(run.context(), &claim, release).await?;
+    }
+    Ok(())
+}
+
+async fn modify(
+    context: &Context,
+    claim: &Claim,
+    change: impl FnMut(&mut Claim) -> bool + Send,
+) -> Result<(), ControllerError> {
+    let (options, namespace) = (WriteOptions::fenced(context.term()), namespace_of(claim));
+    let write =
+        context.registry().modify(Claim::kind(), namespace, name_of(claim), &options, change);
+    context.noted(Box::pin(write).await)?;
+    context.caught_up().await
 }
 
 /// The PVC's holder pods and staging PVCs.
@@ -70,7 +105,7 @@ pub(super) async fn remove(run: Run) -> StepResult {
     if run.is_inherited() {
         run.note("Warning: any volume that it had created is kept as a Released PV, and may have the newest data");
     }
-    for name in run.spec().claims() {
+    for name in run.work().claims() {
         if let Some(claim) = find_claim(&run, name) {
             delete(run.context(), temporary(run.context(), &claim), run.is_inherited()).await?;
         }

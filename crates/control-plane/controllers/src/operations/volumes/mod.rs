@@ -5,8 +5,11 @@ mod holder;
 mod record;
 pub(super) mod relocate;
 pub(super) mod repository;
-pub(super) mod requests;
 pub(super) mod restore;
+pub(super) mod schedule;
+#[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used)]
+pub mod testing;
 pub(super) mod undo;
 
 use std::sync::Arc;
@@ -14,16 +17,22 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use quorate_objects::node_features::{self, Feature};
-use quorate_objects::own::operation::{Operation, Source, Type};
+use quorate_objects::own::operation::{Operation, Source, Type, Work};
 use quorate_objects::volume_backup::task::{Action, Outcome, Task};
 use quorate_objects::volume_backup::{Destination, Repository, SECRET};
-use quorate_objects::{node, pod, storage, volume_protection};
+use quorate_objects::{kinds, node, own, pod, storage, volume_protection};
+use quorate_registry::ObjectEvent;
 use quorate_registry::remote::VolumeAgents;
 
-use super::runner::{Run, StepError, StepResult};
+pub use self::record::{StoredRecord, restore_key, version};
+pub use self::restore::obstacle;
+use super::runner::{Run, StepError, StepResult, unfinished};
 use crate::framework::context::Context;
+use crate::framework::queue::Key;
+pub use crate::storage::swap_all;
 
 const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_ERROR_CHARS: usize = 1000;
 
 type Claim = PersistentVolumeClaim;
 
@@ -47,11 +56,42 @@ fn node_of(context: &Context, claim: &Claim) -> Option<String> {
 
 /// The node that an operation will work on, as far as that is known before it starts.
 pub(super) fn likely_node(context: &Context, operation: &Operation) -> Option<String> {
-    let claim = context.get::<Claim>(operation.namespace(), operation.spec.claims().first()?)?;
-    operation.spec.node.clone().or_else(|| node_of(context, &claim))
+    let work = &operation.spec.work;
+    let claim = context.get::<Claim>(operation.namespace(), work.claims().first()?)?;
+    let named = match work {
+        Work::RestoreVolume(restore) => restore.node.clone(),
+        Work::MoveVolumes(relocation) => Some(relocation.node.clone()),
+        _ => None,
+    };
+    named.or_else(|| node_of(context, &claim))
 }
 
-fn source_of(context: &Context, claim: &Claim) -> Source {
+/// The unfinished operations on a PVC.
+#[must_use]
+pub fn operations_on(context: &Context, claim: &Claim) -> Vec<Arc<Operation>> {
+    let mut all = unfinished(context, Some(namespace_of(claim)));
+    all.retain(|one| one.spec.work.claims().iter().any(|name| name == name_of(claim)));
+    all
+}
+
+/// The keys of the PVCs that an event of a PVC, a VolumeBackup or an Operation is about.
+#[must_use]
+pub fn claim_keys(event: &ObjectEvent) -> Vec<Key> {
+    let Some(object) = &event.object else { return Vec::new() };
+    let kind = &kinds::PERSISTENT_VOLUME_CLAIM;
+    let key = |name: &str| Key::new(kind, object.namespace(), name);
+    if *object.kind == own::operation::KIND {
+        let found = object.typed::<Operation>();
+        return found.iter().flat_map(|it| it.spec.work.claims()).map(|name| key(name)).collect();
+    }
+    Vec::from_iter(
+        [kind, &own::volume_backup::KIND].contains(&object.kind).then(|| key(object.name())),
+    )
+}
+
+/// A PVC as an operation finds it.
+#[must_use]
+pub fn source_of(context: &Context, claim: &Claim) -> Source {
     Source {
         claim: name_of(claim).to_owned(),
         uid: claim.metadata.uid.clone().unwrap_or_default(),
@@ -79,7 +119,7 @@ fn claim_named(run: &Run, name: &str) -> StepResult<Arc<Claim>> {
 
 /// The name of a backup's or a restore's PVC.
 fn claim_name(run: &Run) -> &str {
-    run.spec().claims().first().map_or("", String::as_str)
+    run.work().claims().first().map_or("", String::as_str)
 }
 
 fn only_claim(run: &Run) -> StepResult<Arc<Claim>> {
@@ -97,16 +137,31 @@ fn destination(context: &Context) -> StepResult<Destination> {
         .map_err(|why| StepError::Failed(format!("the destination is invalid: {why}")))
 }
 
-/// The node of this name, if it can do such work now.
-fn able_node(context: &Context, name: &str, feature: Feature) -> StepResult<Arc<Node>> {
+/// [`destination`], for a step that changes a repository.
+fn writable_destination(context: &Context) -> StepResult<Destination> {
+    let refusal = "the destination is read-only; see `quorate volume configure`";
+    Some(destination(context)?).filter(|it| !it.read_only).ok_or(StepError::failed(refusal))
+}
+
+fn ready_node(context: &Context, name: &str) -> StepResult<Arc<Node>> {
     Err(StepError::Failed(match context.get::<Node>("", name) {
         None => format!("node {name} does not exist"),
         Some(found) if !node::is_ready(&found) => format!("node {name} is not ready"),
-        Some(found) if !node_features::supports(&found, feature) => {
-            format!("the agent of node {name} is too old for this; upgrade it")
-        }
         Some(found) => return Ok(found),
     }))
+}
+
+/// Whether the node can run restic, which a hollow one cannot.
+fn makes_backups(node: &Node) -> bool {
+    node_features::supports(node, Feature::VolumeBackups)
+}
+
+/// Checks that the node can run a task now.
+fn check_node(context: &Context, name: &str) -> StepResult {
+    if makes_backups(&*ready_node(context, name)?) {
+        return Ok(());
+    }
+    Err(StepError::Failed(format!("the agent of node {name} does not support volume backups")))
 }
 
 fn agents(run: &Run) -> StepResult<Arc<dyn VolumeAgents>> {

@@ -4,19 +4,18 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
-use quorate_objects::node_features::{self, Feature};
+use quorate_objects::own::operation::Work;
 use quorate_objects::volume_backup::task::{Action, MAX_LISTED, Outcome, Task};
-use quorate_objects::volume_backup::{Leftover, Lineage, REPLACED_BY, Record, Restore};
+use quorate_objects::volume_backup::{Leftover, Lineage, REPLACED_BY, RESTORE_OPERATION, Record};
 use quorate_objects::{fnv, node, pod, storage, time, volume_access, volume_identity};
 
 use super::{
-    able_node, backup, claim_name, destination, find_claim, record, run_on_node, volume_of,
+    MAX_ERROR_CHARS, StoredRecord, check_node, claim_name, destination, find_claim, makes_backups,
+    record, run_on_node, volume_of, writable_destination,
 };
 use crate::framework::context::Context;
 use crate::operations::runner::{Run, Step, StepError, StepResult};
 use crate::storage::replaced_by;
-
-const MAX_ERROR_CHARS: usize = 1000;
 
 pub(crate) fn check_steps() -> Vec<Step> {
     vec![Step::new("Check", |run| async move { check(&run, false).await.map(drop) })]
@@ -27,30 +26,29 @@ pub(crate) fn prune_steps() -> Vec<Step> {
     vec![Step::new("List", list), Step::new("Remove", remove)]
 }
 
-/// Whether the repository's node, or else any node, has an agent that checks repositories.
+/// Whether the repository's node, or else any node, can check it.
 pub(super) fn can_check(context: &Context, record: &Record) -> bool {
-    let is_able = |one: &Arc<Node>| node_features::supports(one, Feature::BackupChecks);
     match record.node.as_ref().and_then(|name| context.get::<Node>("", name)) {
-        Some(one) => is_able(&one),
-        None => context.list::<Node>(None).iter().any(is_able),
+        Some(one) => makes_backups(&one),
+        None => context.list::<Node>(None).iter().any(|one| makes_backups(one)),
     }
 }
 
 /// A node that sees the repository. A local directory is only on the node that has written it.
 fn reader(run: &Run) -> StepResult<String> {
-    let (context, record) = (run.context(), record::of_repository(run)?);
+    let (context, record) = (run.context(), StoredRecord::of_repository(run)?.record);
     let home = record.node.or_else(|| super::node_of(context, &*find_claim(run, claim_name(run))?));
     if let Some(name) = home {
-        let able = able_node(context, &name, Feature::BackupChecks);
+        let able = check_node(context, &name);
         if able.is_ok() || !(record.off_cluster || destination(context)?.url.starts_with("s3:")) {
-            return able.map(|_| name);
+            return able.map(|()| name);
         }
     }
     let mut nodes = context.list::<Node>(None);
-    nodes.retain(|one| node::is_ready(one) && node_features::supports(one, Feature::BackupChecks));
+    nodes.retain(|one| node::is_ready(one) && makes_backups(one));
     let names = nodes.iter().filter_map(|one| one.metadata.name.clone());
     let chosen = names.min_by_key(|name| fnv(format!("{name} {}", run.status().id).as_bytes()));
-    chosen.ok_or(StepError::failed("no ready node has an agent of release 0.4 or later"))
+    chosen.ok_or(StepError::failed("no ready node supports volume backups"))
 }
 
 /// Runs a task on `node`, or else on the [`reader`]. `doing` tells an operation's tasks apart.
@@ -68,9 +66,7 @@ async fn ask(run: &Run, doing: &str, node: Option<&str>, action: Action) -> Step
             action: action.clone(),
         };
         let node = match node {
-            Some(name) => {
-                able_node(run.context(), name, Feature::BackupChecks).map(|_| name.to_owned())
-            }
+            Some(name) => check_node(run.context(), name).map(|()| name.to_owned()),
             None => reader(run),
         };
         Ok((node?, task))
@@ -84,8 +80,9 @@ async fn check(run: &Run, sizes: bool) -> StepResult<Vec<Leftover>> {
         Err(StepError::Failed(why)) => Outcome { error: Some(why), ..Outcome::default() },
         other => other?,
     };
-    let mut record = record::of_repository(run)?;
-    backup::follow_destination(run.context(), run.namespace(), claim_name(run), &mut record);
+    let mut stored = StoredRecord::of_repository(run)?;
+    let record = &mut stored.record;
+    record::follow_destination(run.context(), run.namespace(), claim_name(run), record);
     if let Some(listed) = outcome.backups {
         record.note_listing(listed, outcome.repository);
         record.off_cluster = outcome.off_cluster;
@@ -94,7 +91,7 @@ async fn check(run: &Run, sizes: bool) -> StepResult<Vec<Leftover>> {
     let doubt = error.as_ref().filter(|_| record.known(None).is_some());
     record.check_error = doubt.map(|why| why.chars().take(MAX_ERROR_CHARS).collect());
     record.last_check = Some(time::now());
-    record::replace(run, record).await?;
+    stored.save(run.context()).await?;
     error.map_or(Ok(outcome.sizes), |why| Err(StepError::Failed(why)))
 }
 
@@ -128,7 +125,7 @@ fn needed_series(run: &Run, record: &Record) -> StepResult<Vec<String>> {
     let is_recreated = record.recreated_after.is_some()
         && storage::volume_of(&claim) == Some(record.volume.as_str());
     if is_recreated
-        || Restore::of(&claim) != Ok(None)
+        || volume_access::hold_of(&claim) == Some(RESTORE_OPERATION)
         || volume.as_deref().and_then(volume_identity::loss).is_some()
     {
         return Err(StepError::failed(
@@ -162,13 +159,16 @@ fn superseded_lines(run: &Run, record: &Record) -> Vec<String> {
 }
 
 fn wanted(run: &Run) -> &[String] {
-    run.spec().remove.as_deref().unwrap_or_default()
+    match run.work() {
+        Work::PruneBackups { remove: Some(names), .. } => names,
+        _ => &[],
+    }
 }
 
 async fn list(run: Run) -> StepResult {
     let mut found = check(&run, true).await?;
     run.context().caught_up().await?;
-    let listed = record::of_repository(&run)?;
+    let listed = StoredRecord::of_repository(&run)?.record;
     let lines = superseded_lines(&run, &listed);
     for one in &mut found {
         let mut members = listed
@@ -197,8 +197,8 @@ async fn list(run: Run) -> StepResult {
         });
     }
     run.context().caught_up().await?;
-    let record = record::of_repository(&run)?;
-    let needed = needed_series(&run, &record)?;
+    let mut stored = StoredRecord::of_repository(&run)?;
+    let needed = needed_series(&run, &stored.record)?;
     found.retain(|one| !needed.contains(&one.name));
     if let Some(name) = wanted(&run).iter().find(|name| found.iter().all(|one| one.name != **name))
     {
@@ -206,7 +206,8 @@ async fn list(run: Run) -> StepResult {
             "{name} is needed or gone; run `quorate volume prune` again"
         )));
     }
-    record::replace(&run, Record { leftovers: found, ..record }).await?;
+    stored.record.leftovers = found;
+    stored.save(run.context()).await?;
     if wanted(&run).is_empty() { Err(StepError::NothingToDo) } else { Ok(()) }
 }
 
@@ -215,11 +216,7 @@ async fn remove(run: Run) -> StepResult {
         .iter()
         .filter_map(|name| Some(name.strip_prefix("series/")?.to_owned()))
         .collect();
-    if destination(run.context())?.read_only {
-        return Err(StepError::failed(
-            "the destination is read-only; see `quorate volume configure`",
-        ));
-    }
+    writable_destination(run.context())?;
     if !series.is_empty() {
         let outcome =
             ask(&run, "removing backups", None, Action::Prune { series: series.clone() }).await?;
@@ -236,10 +233,10 @@ async fn remove(run: Run) -> StepResult {
             Box::pin(run.context().update(&volume)).await?;
         }
     }
-    let mut record = record::of_repository(&run)?;
-    record.backups.retain(|one| !series.contains(&one.series));
-    record.leftovers.retain(|one| !wanted(&run).contains(&one.name));
-    record::replace(&run, record).await?;
+    let mut stored = StoredRecord::of_repository(&run)?;
+    stored.record.backups.retain(|one| !series.contains(&one.series));
+    stored.record.leftovers.retain(|one| !wanted(&run).contains(&one.name));
+    stored.save(run.context()).await?;
     run.report(format!("{}: removed {}", claim_name(&run), wanted(&run).join(", ")));
     Ok(())
 }

@@ -3,22 +3,18 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use quorate_objects::node_features::Feature;
-use quorate_objects::volume_access::{self, HOLD};
-use quorate_objects::volume_backup::{
-    REPLACED_BY, RESTORE_OPERATION, Record, Restore, clear_restore,
-};
-use quorate_objects::{storage, volume_identity};
+use quorate_objects::volume_backup::REPLACED_BY;
+use quorate_objects::{storage, volume_access, volume_identity};
 
-use super::{Claim, able_node, name_of, only_claim, record, source_of, volume_of};
+use super::{Claim, holder, name_of, only_claim, ready_node, record, source_of, volume_of};
 use crate::operations::runner::{Run, Step, StepError, StepResult};
 use crate::storage::{replaced_by, swap_back};
 
 pub(crate) fn steps() -> Vec<Step> {
     vec![
-        Step::new("Prepare", prepare).undo(release),
-        Step::new("Switch", switch).commits(),
-        Step::new("Release", release),
+        Step::new("Prepare", prepare),
+        Step::new("Switch", switch).commits().undo(holder::release),
+        Step::new("Release", holder::release),
     ]
 }
 
@@ -51,20 +47,12 @@ async fn prepare(run: Run) -> StepResult {
         return Err(StepError::Failed(format!("the previous volume cannot be used: {loss}")));
     }
     let node = volume_access::local_node(&volume);
-    node.map_or(Ok(()), |name| able_node(context, name, Feature::VolumeAccess).map(drop))
+    node.map_or(Ok(()), |name| ready_node(context, name).map(drop))
 }
 
 async fn switch(run: Run) -> StepResult {
-    let hold = |record: &mut Record, claim: &mut Claim| {
-        record.restored_changed = None;
-        claim
-            .metadata
-            .annotations
-            .get_or_insert_default()
-            .insert(HOLD.to_owned(), RESTORE_OPERATION.to_owned());
-    };
-    record::change(&run, hold).await?;
-    run.context().caught_up().await?;
+    record::change(&run, |record, _| record.restored_changed = None).await?;
+    holder::hold(&run, &*only_claim(&run)?).await?;
     let claim = only_claim(&run)?;
     Box::pin(swap_back(run.context(), &claim, &*previous(&run, &claim)?)).await?;
     let left = run.status().sources.pop().unwrap_or_default().volume;
@@ -73,14 +61,4 @@ async fn switch(run: Run) -> StepResult {
         name_of(&claim)
     ));
     Ok(())
-}
-
-/// A restore that was requested meanwhile may need the hold.
-async fn release(run: Run) -> StepResult {
-    record::change(&run, |_, claim| {
-        if Restore::of(claim) == Ok(None) {
-            clear_restore(&mut claim.metadata);
-        }
-    })
-    .await
 }

@@ -20,10 +20,10 @@ pub use self::lineage::{
 };
 pub use self::policy::{KEEP, Keep, OFF, Policy, SCHEDULE, annotation_error, is_temporary};
 pub use self::problem::{Problem, problem};
-pub use self::record::{Backup, Job, Leftover, Record, STATUS, Stage, UnreadableRecord};
+pub use self::record::{Backup, Job, Leftover, Record, Stage, VERIFY_FAILED};
 pub use self::request::{
-    BACKUP_REQUEST, BackupRequest, RESTORE, RESTORE_OPERATION, Restore, clear_restore,
-    request_recovery, request_restore,
+    BACKUP_REQUEST, BackupRequest, RESTORE, RESTORE_OPERATION, Restore, STATUS, UnreadableRecord,
+    clear_restore, request_restore,
 };
 
 /// Environment variable of a container: the command to run in it before a backup.

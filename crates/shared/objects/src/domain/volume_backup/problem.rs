@@ -6,8 +6,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 
-use super::{Policy, RESTORE, Record, Stage, annotation, is_temporary};
-use crate::domain::{storage, volume_identity};
+use super::{Policy, RESTORE_OPERATION, Record, is_temporary};
+use crate::domain::{storage, volume_access, volume_identity};
 
 /// A backup is overdue if it has not succeeded one interval after its time, within these bounds.
 const MIN_GRACE: Duration = Duration::from_secs(600);
@@ -16,7 +16,7 @@ const MAX_GRACE: Duration = Duration::from_secs(6 * 3600);
 /// What needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// The schedule, the retention or the record cannot be read.
+    /// The schedule or the retention cannot be read.
     InvalidPolicy(String),
     Restoring,
     RestoreFailed(String),
@@ -74,16 +74,12 @@ impl fmt::Display for Problem {
 #[must_use]
 pub fn problem(
     claim: &PersistentVolumeClaim,
+    record: Record,
     volume: Option<&PersistentVolume>,
     namespace: Option<&Namespace>,
     now: Timestamp,
 ) -> Option<Problem> {
-    let record = match Record::of(claim) {
-        Ok(record) => record,
-        Err(error) => return Some(Problem::InvalidPolicy(error.to_string())),
-    };
-    let is_restoring = record.job.as_ref().is_some_and(|job| job.stage != Stage::BackingUp);
-    if is_restoring || annotation(&claim.metadata, RESTORE).is_some() {
+    if record.is_restoring() || volume_access::hold_of(claim) == Some(RESTORE_OPERATION) {
         return Some(record.restore_error.map_or(Problem::Restoring, Problem::RestoreFailed));
     }
     let meta = &claim.metadata;

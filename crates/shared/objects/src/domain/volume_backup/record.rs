@@ -8,11 +8,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Known, LINEAGE, Lineage, Policy, annotate, annotation};
+use super::{Known, LINEAGE, Lineage, Policy, annotation};
 
-/// Annotation of a PVC, which only masters can write: its [`Record`]. From cluster version 4 that is a
-/// copy of its VolumeBackup's status.
-pub const STATUS: &str = "backup.quorate.dev/status";
+/// The error of an operation that has saved its backup, but found the repository damaged.
+pub const VERIFY_FAILED: &str = "the backups failed verification; see `quorate volume list`";
 
 /// How often a repository is checked, and a volume that was empty is looked at again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -134,7 +133,7 @@ pub struct Record {
     pub job: Option<Job>,
 }
 
-/// A backup or restore in progress. Before cluster version 4, a new leader continues from this.
+/// A backup or restore in progress, as its Operation has last reported it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Job {
     /// Random.
@@ -159,60 +158,48 @@ pub enum Stage {
     Swapping,
 }
 
-/// A [`STATUS`] annotation that is not a record.
-#[derive(Debug, thiserror::Error)]
-#[error("the annotation {STATUS} cannot be read ({0}); remove it, and back the PVC up again")]
-pub struct UnreadableRecord(serde_json::Error);
-
 impl Record {
-    /// The record in the PVC's annotation. It is empty if there is none, or only another PVC's.
-    ///
-    /// # Errors
-    /// If the annotation is malformed.
-    pub fn of(claim: &PersistentVolumeClaim) -> Result<Self, UnreadableRecord> {
-        let uid = claim.metadata.uid.clone().unwrap_or_default();
-        let stored = annotation(&claim.metadata, STATUS).map(serde_json::from_str::<Self>);
-        let stored = stored.transpose().map_err(UnreadableRecord)?;
-        Ok(stored.filter(|record| record.uid == uid).unwrap_or(Self { uid, ..Self::default() }))
-    }
-
-    /// Stores the record in the PVC.
-    pub fn store(&self, claim: &mut PersistentVolumeClaim) {
-        annotate(&mut claim.metadata, STATUS, self);
-    }
-
-    /// The record for another PVC of the same name, which has the same repository.
+    /// This record as that of `claim`. Another PVC of the same name inherits what is known of the
+    /// repository, as does `None`, which stands for a deleted PVC.
     #[must_use]
-    pub fn inherited_by(self, uid: String) -> Self {
-        let Self {
-            destination,
-            backups,
-            volume,
-            last_verified,
-            verify_error,
-            off_cluster,
-            node,
-            has_restore_hook,
-            repository,
-            vanished,
-            check_error,
-            ..
-        } = self;
+    pub fn for_claim(self, claim: Option<&PersistentVolumeClaim>) -> Self {
+        let uid = claim.and_then(|claim| claim.metadata.uid.clone()).unwrap_or_default();
+        if self.uid == uid {
+            return self;
+        }
         Self {
             uid,
-            destination,
-            backups,
-            volume,
-            last_verified,
-            verify_error,
-            off_cluster,
-            node,
-            has_restore_hook,
-            repository,
-            vanished,
-            check_error,
+            destination: self.destination,
+            backups: self.backups,
+            volume: self.volume,
+            last_verified: self.last_verified,
+            verify_error: self.verify_error,
+            off_cluster: self.off_cluster,
+            node: self.node,
+            has_restore_hook: self.has_restore_hook,
+            repository: self.repository,
+            vanished: self.vanished,
+            check_error: self.check_error,
             ..Self::default()
         }
+    }
+
+    /// Whether its job is a restore.
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| job.stage != Stage::BackingUp)
+    }
+
+    /// Whether a repository may have backups, although [`Self::backups`] is emptied when the destination
+    /// changes.
+    #[must_use]
+    pub fn may_have_backups(&self) -> bool {
+        !self.backups.is_empty() || !self.destination.is_empty() || self.check_error.is_some()
+    }
+
+    /// Forgets the job in progress and the outcome of restores, for a cluster that was rebuilt.
+    pub fn forget_progress(&mut self) {
+        (self.job, self.restored, self.restore_error, self.failures) = (None, None, None, 0);
     }
 
     /// The newest backup of this volume's data, or else the one that it was restored from.
@@ -252,7 +239,7 @@ impl Record {
         if gone.is_some() {
             (self.last_success, self.last_verified) = (None, None);
         }
-        // An agent of release 0.3 stores neither in the repository.
+        // Backups of release 0.3 have neither in the repository.
         for backup in &mut listed {
             if let Some(known) = self.backups.iter().find(|old| old.id == backup.id) {
                 backup.bytes = backup.bytes.or(known.bytes);

@@ -1,17 +1,19 @@
-//! Requests for a backup or a restore: annotations of a PVC that the leader removes when it is done.
+//! Annotations of a PVC that request a backup or a restore, and the one that answers them. Clients use
+//! them where they cannot use Operations and VolumeBackups. On the masters, the crate `compat` translates.
 
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
-use super::{Policy, Record, annotate, annotation};
-use crate::domain::storage;
+use super::{Record, annotate, annotation};
 use crate::domain::volume_access::HOLD;
 
 /// Annotation of a PVC: a [`BackupRequest`].
 pub const BACKUP_REQUEST: &str = "backup.quorate.dev/request";
 /// Annotation of a PVC: a [`Restore`].
 pub const RESTORE: &str = "backup.quorate.dev/restore";
+/// Annotation of a PVC, which only masters can write: a copy of its [`Record`].
+pub const STATUS: &str = "backup.quorate.dev/status";
 /// The name under which a restore holds back the PVC's pods.
 pub const RESTORE_OPERATION: &str = "restore";
 
@@ -82,22 +84,33 @@ pub fn clear_restore(meta: &mut ObjectMeta) {
     }
 }
 
-/// For a cluster that was rebuilt from a snapshot: holds back the PVC's pods until its newest backup
-/// is restored. Returns false, and changes nothing, if the PVC can have no backup.
-pub fn request_recovery(claim: &mut PersistentVolumeClaim, namespace: Option<&Namespace>) -> bool {
-    // A record that cannot be read may have listed backups.
-    let (uid, record) = (claim.metadata.uid.clone().unwrap_or_default(), Record::of(claim));
-    let is_unreadable = record.is_err();
-    let record = record.unwrap_or(Record { uid, ..Record::default() });
-    // The first backup may be younger than the snapshot.
-    let is_scheduled =
-        storage::volume_of(claim).is_some() && matches!(Policy::of(claim, namespace), Ok(Some(_)));
-    // The record forgets its backups when the destination changes, even if it is changed back.
-    let is_known = is_unreadable || !record.backups.is_empty() || !record.destination.is_empty();
-    if claim.metadata.deletion_timestamp.is_some() || !(is_known || is_scheduled) {
-        return false;
+/// A [`STATUS`] annotation that is not a record.
+#[derive(Debug, thiserror::Error)]
+#[error("the annotation {STATUS} cannot be read ({0})")]
+pub struct UnreadableRecord(serde_json::Error);
+
+impl Record {
+    /// The copy in the PVC's annotation. It is empty if there is none, or only another PVC's.
+    ///
+    /// # Errors
+    /// If the annotation is malformed.
+    pub fn of(claim: &PersistentVolumeClaim) -> Result<Self, UnreadableRecord> {
+        let stored = annotation(&claim.metadata, STATUS).map(serde_json::from_str::<Self>);
+        let stored = stored.transpose().map_err(UnreadableRecord)?;
+        let empty = Self::default().for_claim(Some(claim));
+        Ok(stored.filter(|record| record.uid == empty.uid).unwrap_or(empty))
     }
-    Record { job: None, restored: None, restore_error: None, failures: 0, ..record }.store(claim);
-    request_restore(&mut claim.metadata, &Restore { recovery: true, ..Restore::default() });
-    true
+
+    /// [`Self::of`], for which a malformed annotation is a doubt about the backups.
+    #[must_use]
+    pub fn copy_in(claim: &PersistentVolumeClaim) -> Self {
+        Self::of(claim).unwrap_or_else(|error| {
+            Self { check_error: Some(error.to_string()), ..Self::default() }.for_claim(Some(claim))
+        })
+    }
+
+    /// Stores the copy in the PVC.
+    pub fn store(&self, claim: &mut PersistentVolumeClaim) {
+        annotate(&mut claim.metadata, STATUS, self);
+    }
 }

@@ -135,44 +135,42 @@ fn backoff_is_bounded() {
 
 #[test]
 fn problems_follow_the_record() {
-    let mut claim = claim(&json!({SCHEDULE: "@daily"}));
-    let mut record =
-        Record { last_success: Some(Time(at("03-10T00:00"))), ..Record::of(&claim).unwrap() };
-    record.store(&mut claim);
-    assert_eq!(problem(&claim, None, None, at("03-11T05:00")), None);
-    assert_eq!(problem(&claim, None, None, at("03-11T07:00")), Some(Problem::Overdue));
+    let claim = claim(&json!({SCHEDULE: "@daily"}));
+    let judged =
+        |record: &Record, time: &str| problem(&claim, record.clone(), None, None, at(time));
+    let mut record = Record { last_success: Some(Time(at("03-10T00:00"))), ..Record::default() };
+    assert_eq!(judged(&record, "03-11T05:00"), None);
+    assert_eq!(judged(&record, "03-11T07:00"), Some(Problem::Overdue));
     record.error = Some("full".into());
-    record.store(&mut claim);
-    assert_eq!(
-        problem(&claim, None, None, at("03-11T07:00")),
-        Some(Problem::Failed("full".into()))
-    );
-    claim.metadata.uid = Some("a copy".into());
-    assert_eq!(Record::of(&claim).unwrap().last_success, None);
+    assert_eq!(judged(&record, "03-11T07:00"), Some(Problem::Failed("full".into())));
 }
 
 #[test]
-fn recovery_holds_only_claims_with_backups() {
-    assert!(!request_recovery(&mut claim(&json!({})), None));
-    let mut claim = claim(&json!({SCHEDULE: "@daily"}));
-    assert!(request_recovery(&mut claim, None));
-    assert_eq!(hold_of(&claim), Some(RESTORE_OPERATION));
-    assert_eq!(problem(&claim, None, None, at("03-11T07:00")), Some(Problem::Restoring));
+fn a_copy_of_a_claim_has_no_record() {
+    let mut claim = claim(&json!({}));
+    Record { failures: 1, ..Record::copy_in(&claim) }.store(&mut claim);
+    assert_eq!(Record::copy_in(&claim).failures, 1);
+    claim.metadata.uid = Some("a copy".into());
+    assert_eq!(Record::copy_in(&claim).failures, 0);
+}
+
+#[test]
+fn a_recovery_holds_its_claim() {
+    let mut claim = claim(&json!({}));
+    request_restore(&mut claim.metadata, &Restore { recovery: true, ..Restore::default() });
+    let found = problem(&claim, Record::default(), None, None, at("03-11T07:00"));
+    assert_eq!((hold_of(&claim), found), (Some(RESTORE_OPERATION), Some(Problem::Restoring)));
     clear_restore(&mut claim.metadata);
     assert_eq!((hold_of(&claim), Restore::of(&claim)), (None, Ok(None)));
 }
 
 #[test]
 fn an_unreadable_record_is_a_problem() {
-    let claim = serde_json::json!({"metadata": {"annotations": {STATUS: "{"}}});
-    let mut claim = serde_json::from_value(claim).unwrap();
-    assert!(
-        problem(&claim, None, None, at("03-10T00:00"))
-            .unwrap()
-            .to_string()
-            .contains("cannot be read")
-    );
-    assert!(request_recovery(&mut claim, None), "it may have backups");
+    let claim = claim(&json!({STATUS: "{"}));
+    let record = Record::copy_in(&claim);
+    assert!(record.may_have_backups());
+    let found = problem(&claim, record, None, None, at("03-10T00:00")).unwrap();
+    assert!(found.to_string().contains("cannot be read"));
 }
 
 fn in_line(time: &str, id: &str, chosen: bool) -> Backup {

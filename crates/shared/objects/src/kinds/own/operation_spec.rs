@@ -173,7 +173,8 @@ impl Type {
     }
 
     /// Whether it acts on PVCs.
-    fn has_claims(self) -> bool {
+    #[must_use]
+    pub fn has_claims(self) -> bool {
         matches!(
             self,
             Self::BackUpVolume

@@ -1,6 +1,9 @@
-//! VolumeBackup kind: table columns.
+//! VolumeBackup kind: the record of each PVC, and table columns.
+
+use std::collections::HashMap;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use super::define::define;
 use crate::domain::volume_backup::Record;
@@ -18,6 +21,30 @@ kind!(VolumeBackup {
 define! {
     /// The backups of the PVC with the same name. The leader creates it, and it outlives a PVC that has backups.
     VolumeBackup("volumebackups", NamespaceResourceScope) { status: Record }
+}
+
+/// Looks up the record of a PVC among `all`. Of two objects with one name, the later one counts.
+pub fn records<'a>(
+    all: impl IntoIterator<Item = &'a VolumeBackup>,
+) -> impl Fn(&PersistentVolumeClaim) -> Record {
+    let entry =
+        |one: &'a VolumeBackup| ((&one.metadata.namespace, &one.metadata.name), &one.status);
+    let all: HashMap<_, _> = all.into_iter().map(entry).collect();
+    move |claim| {
+        let found = all.get(&(&claim.metadata.namespace, &claim.metadata.name));
+        found.copied().cloned().unwrap_or_default().for_claim(Some(claim))
+    }
+}
+
+impl VolumeBackup {
+    /// The copy in the PVC's annotation, for a client that may not read the object.
+    #[must_use]
+    pub fn copy_in(claim: &PersistentVolumeClaim) -> Self {
+        let mut copy = Self { status: Record::copy_in(claim), ..Self::default() };
+        copy.metadata.namespace.clone_from(&claim.metadata.namespace);
+        copy.metadata.name.clone_from(&claim.metadata.name);
+        copy
+    }
 }
 
 impl Typed for VolumeBackup {

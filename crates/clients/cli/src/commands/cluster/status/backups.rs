@@ -3,6 +3,7 @@
 
 use quorate_client::v1::StatusResponse;
 use quorate_health::Observations;
+use quorate_objects::own::volume_backup::records;
 use quorate_objects::time;
 use quorate_objects::volume_protection::{Summary, assess, claims};
 
@@ -20,6 +21,7 @@ pub fn volumes(seen: &Observations) -> Option<Summary> {
         seen.claims.known()?.iter().map(|it| &**it),
         seen.volumes.known()?.iter().map(|it| &**it),
         seen.namespaces.known()?.iter().map(|it| &**it),
+        records(seen.volume_backups.known()?.iter().map(|it| &**it)),
         seen.now,
     )))
 }

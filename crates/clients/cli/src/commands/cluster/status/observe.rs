@@ -10,6 +10,7 @@ use quorate_health::model::TlsSecret;
 use quorate_health::{Finding, Listed, MasterObservation, Observations, Seen, Subject};
 use quorate_objects::k8s_openapi::api::networking::v1::Ingress;
 use quorate_objects::own::operation;
+use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::{Kind, Typed, kinds, time};
 
 use super::masters::{self, MasterResponse};
@@ -68,17 +69,24 @@ pub fn decode<T: Typed>(listed: &Seen<Vec<Object>>, reported: &mut Vec<Finding>)
 
 /// Observes what the report counts. Returns the pods, which need no decoding for that.
 pub async fn inventory(client: &Client, seen: &mut Observations) -> Seen<Vec<Object>> {
-    let (nodes, pods, claims, volumes, namespaces) = tokio::join!(
+    let (nodes, pods, claims, volumes, namespaces, backups) = tokio::join!(
         list(client, &kinds::NODE),
         list(client, &kinds::POD),
         list(client, &kinds::PERSISTENT_VOLUME_CLAIM),
         list(client, &kinds::PERSISTENT_VOLUME),
         list(client, &kinds::NAMESPACE),
+        list(client, VolumeBackup::kind()),
     );
     seen.nodes = decode(&nodes, &mut seen.reported);
     seen.claims = decode(&claims, &mut seen.reported);
     seen.volumes = decode(&volumes, &mut seen.reported);
     seen.namespaces = decode(&namespaces, &mut seen.reported);
+    // The PVCs' copies stand in for the objects that the user may not read.
+    let copies =
+        seen.claims.known().into_iter().flatten().map(|it| Arc::new(VolumeBackup::copy_in(it)));
+    let backups: Listed<VolumeBackup> = decode(&backups, &mut seen.reported);
+    seen.volume_backups =
+        Seen::Known(copies.chain(backups.known().into_iter().flatten().cloned()).collect());
     pods
 }
 

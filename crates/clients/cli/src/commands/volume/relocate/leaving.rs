@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_client::{Client, ListOptions};
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolume;
-use quorate_objects::own::operation::Spec;
+use quorate_objects::own::operation::{Move, Work};
 use quorate_objects::storage;
 use quorate_objects::volume_access::local_node;
 use tokio::time::{Instant, sleep};
@@ -44,8 +44,8 @@ pub async fn move_all(client: &Client, node: &str, target: &str) -> Result<()> {
     let mut moves = Vec::new();
     for (namespace, mut names) in claims_on(client, node).await? {
         let check = |claims| {
-            let spec = Spec { dry_run: Some(true), ..spec_of(claims, target) };
-            Box::pin(operation::attempt(client, &namespace, spec))
+            let spec = Move { dry_run: Some(true), ..spec_of(claims, target) };
+            Box::pin(operation::attempt(client, &namespace, Work::MoveVolumes(spec)))
         };
         while let Some(first) = names.pop_first() {
             // The check of one PVC finds those that have to move with it.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::{Client, ListOptions};
 use quorate_objects::k8s_openapi::api::core::v1::Pod;
-use quorate_objects::own::operation::{Spec, Type};
+use quorate_objects::own::operation::{Move as Spec, Work};
 use quorate_objects::{duration, pod, volume_access};
 use tokio::time::{Instant, sleep};
 
@@ -51,13 +51,13 @@ impl Move {
 fn spec_of(mut claims: Vec<String>, node: &str) -> Spec {
     claims.sort();
     claims.dedup();
-    Spec { claims: Some(claims), node: Some(node.to_owned()), ..Spec::of(Type::MoveVolumes) }
+    Spec { claims, node: node.to_owned(), ..Spec::default() }
 }
 
 async fn execute(client: &Client, namespace: &str, spec: Spec) -> Result<()> {
     let mut progress = Progress::new();
     let wanted = ready_pods(client, namespace, &spec).await?;
-    let status = operation::attempt(client, namespace, spec.clone()).await?;
+    let status = operation::attempt(client, namespace, Work::MoveVolumes(spec.clone())).await?;
     if let Some(why) = status.error {
         return Err(CliError::local(format!(
             "{why}\nNothing was moved; the pods stay on their node."
@@ -84,6 +84,6 @@ async fn ready_pods(client: &Client, namespace: &str, spec: &Spec) -> Result<usi
     let pods = Box::pin(client.list_as::<Pod>(&options)).await?;
     Ok(pods
         .iter()
-        .filter(|it| pod::is_ready(it) && volume_access::is_placed_user(it, spec.claims()))
+        .filter(|it| pod::is_ready(it) && volume_access::is_placed_user(it, &spec.claims))
         .count())
 }

@@ -4,15 +4,11 @@
 mod plan;
 mod rsync;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
-use quorate_objects::node_features::{self, Feature};
-use quorate_objects::own::operation::Source;
-use quorate_objects::volume_access::{
-    self, HOLD, HOST_TOOLS, Holder, RESCUE, RSYNC, Swap, hold_of,
-};
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use quorate_objects::own::operation::{Move, Source, Work};
+use quorate_objects::volume_access::{self, HOST_TOOLS, Holder, RESCUE, RSYNC, Swap, hold_of};
 use quorate_objects::{kinds, pod, storage, time, volume_identity};
 use quorate_registry::{DeleteOptions, Propagation};
 use quorate_scheduler::SchedulerOptions;
@@ -20,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::rsync::{Holders, Pass};
 use super::holder::{self, MOVE_OPERATION};
-use super::{Claim, claim_named, find_claim};
+use super::{Claim, claim_named};
 use crate::operations::runner::{Run, Step, StepError, StepResult};
 use crate::storage::swap_all;
 
@@ -35,16 +31,21 @@ pub(crate) fn steps(scheduler: SchedulerOptions) -> Vec<Step> {
         Step::new("Plan", move |run| check(run, scheduler.clone())),
         Step::new("Stage", stage).undo(holder::remove),
         Step::new("Copy", copy),
-        Step::new("Stop", stop).undo(release),
+        Step::new("Stop", stop).undo(holder::release),
         Step::new("Verify", verify),
         Step::new("Switch", switch).commits(),
-        Step::new("Release", release),
+        Step::new("Release", holder::release),
         Step::new("CleanUp", clean_up),
     ]
 }
 
+fn spec(run: &Run) -> StepResult<&Move> {
+    let Work::MoveVolumes(spec) = run.work() else { return Err(StepError::failed("not a move")) };
+    Ok(spec)
+}
+
 fn target(run: &Run) -> &str {
-    run.spec().node.as_deref().unwrap_or_default()
+    spec(run).map_or("", |spec| &spec.node)
 }
 
 /// Each PVC that moves, with the name of its staging PVC.
@@ -56,7 +57,7 @@ fn transfers(run: &Run) -> Vec<(Source, String)> {
 async fn check(run: Run, scheduler: SchedulerOptions) -> StepResult {
     plan::plan(&run, &scheduler).await?;
     stop_pods(&run, true).await?;
-    if run.status().sources.is_empty() || run.spec().dry_run == Some(true) {
+    if run.status().sources.is_empty() || spec(&run)?.dry_run == Some(true) {
         return Err(StepError::NothingToDo);
     }
     run.set(|status| status.node = Some(target(&run).to_owned()));
@@ -64,25 +65,8 @@ async fn check(run: Run, scheduler: SchedulerOptions) -> StepResult {
 }
 
 async fn stage(run: Run) -> StepResult {
-    let mut needed = 0_u64;
     for (source, staging) in transfers(&run) {
-        let holders = holders(&run, &source, &staging).await?;
-        let node = run.context().get::<Node>("", target(&run));
-        if node.is_some_and(|node| node_features::supports(&node, Feature::DiskReservations)) {
-            continue;
-        }
-        // An agent of release 0.3 has reserved nothing.
-        needed = needed.saturating_add(holders.needed_bytes().await?);
-        let free = holders.spare_bytes().await?;
-        if needed > free {
-            return Err(StepError::Failed(format!(
-                "the move needs {} MiB, and node {} has {} MiB left before it evicts pods; free \
-                 disk space there",
-                needed.div_ceil(1 << 20),
-                target(&run),
-                free >> 20
-            )));
-        }
+        holders(&run, &source, &staging).await?;
     }
     Ok(())
 }
@@ -200,7 +184,7 @@ async fn copy(run: Run) -> StepResult {
 /// Runs `work` within what is left of the time for which the pods may be stopped.
 async fn while_stopped(run: &Run, work: impl Future<Output = StepResult>) -> StepResult {
     let limit =
-        Duration::from_secs(run.spec().timeout_seconds.unwrap_or(DEFAULT_MAX_STOP_SECONDS).into());
+        Duration::from_secs(spec(run)?.timeout_seconds.unwrap_or(DEFAULT_MAX_STOP_SECONDS).into());
     let spent = run.status().stop_time.map(|since| time::timestamp().duration_since(since.0));
     let left =
         limit.saturating_sub(spent.and_then(|spent| spent.try_into().ok()).unwrap_or_default());
@@ -212,19 +196,13 @@ async fn while_stopped(run: &Run, work: impl Future<Output = StepResult>) -> Ste
 /// Keeps new pods off the PVCs, and waits until the agent has confirmed that none is left.
 async fn stop(run: Run) -> StepResult {
     for source in run.status().sources {
-        let mut claim = Arc::unwrap_or_clone(claim_named(&run, &source.claim)?);
+        let claim = claim_named(&run, &source.claim)?;
         let is_free = hold_of(&claim).is_none_or(|hold| hold == MOVE_OPERATION);
         if !is_free || storage::volume_of(&claim) != Some(&source.volume) {
             return Err(StepError::failed(CHANGED));
         }
-        claim
-            .metadata
-            .annotations
-            .get_or_insert_default()
-            .insert(HOLD.into(), MOVE_OPERATION.into());
-        run.context().update(&claim).await?;
+        holder::hold(&run, &claim).await?;
     }
-    run.context().caught_up().await?;
     run.set(|status| status.stop_time = status.stop_time.take().or(Some(time::now())));
     if stop_pods(&run, false).await? {
         return Ok(());
@@ -263,7 +241,7 @@ async fn stop_pods(run: &Run, dry_run: bool) -> StepResult<bool> {
             fence: Some(context.term()),
             ..DeleteOptions::default()
         };
-        let stopped = match run.spec().force {
+        let stopped = match spec(run)?.force {
             Some(true) => {
                 Box::pin(context.registry().delete(&kinds::POD, namespace, name, &options)).await
             }
@@ -282,19 +260,6 @@ async fn stop_pods(run: &Run, dry_run: bool) -> StepResult<bool> {
         }
     }
     Ok(are_gone)
-}
-
-async fn release(run: Run) -> StepResult {
-    for source in run.status().sources {
-        if let Some(claim) =
-            find_claim(&run, &source.claim).filter(|it| hold_of(it) == Some(MOVE_OPERATION))
-        {
-            let mut claim = Arc::unwrap_or_clone(claim);
-            claim.metadata.annotations.get_or_insert_default().remove(HOLD);
-            run.context().update(&claim).await?;
-        }
-    }
-    Ok(())
 }
 
 async fn verify(run: Run) -> StepResult {

@@ -7,7 +7,6 @@ use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use quorate_objects::node_features::Feature;
 use quorate_objects::volume_access::{self, local_node};
 use quorate_objects::volume_identity::{Loss, loss};
 use quorate_objects::volume_protection::PINNED_PATH;
@@ -18,7 +17,7 @@ use quorate_scheduler::{ClusterSnapshot, Outcome, Policy, SchedulerOptions, deci
 use super::target;
 use crate::framework::context::Context;
 use crate::operations::runner::{Run, StepError, StepResult};
-use crate::operations::volumes::{Claim, able_node, source_of};
+use crate::operations::volumes::{Claim, ready_node, source_of};
 
 /// Why a PVC cannot be moved.
 #[derive(Debug, thiserror::Error)]
@@ -89,8 +88,8 @@ impl User {
 /// Sets the operation's sources: the PVCs that have to move. It does so even if it then refuses the
 /// move because the spec lacks some of them.
 pub(super) async fn plan(run: &Run, options: &SchedulerOptions) -> StepResult {
-    let (context, names, to) = (run.context(), run.spec().claims(), target(run));
-    let node = able_node(context, to, Feature::VolumeAccess)?;
+    let (context, names, to) = (run.context(), run.work().claims(), target(run));
+    let node = ready_node(context, to)?;
     let mut users = users(context, Some(run.namespace()));
     let (mut sources, mut volumes) = (Vec::new(), Vec::new());
     for name in group(run, &users, &node) {
@@ -161,8 +160,8 @@ fn schedule(
 }
 
 fn volume_of(context: &Context, claim: &Claim) -> Option<Arc<PersistentVolume>> {
-    let volume = context.get::<PersistentVolume>("", storage::volume_of(claim)?);
-    volume.filter(|volume| storage::is_bound_to(volume, claim))
+    crate::operations::volumes::volume_of(context, claim)
+        .filter(|volume| storage::is_bound_to(volume, claim))
 }
 
 /// The operation's PVCs, and all that their users also need and cannot reach from `node`.
@@ -174,7 +173,7 @@ fn group(run: &Run, users: &[User], node: &Node) -> BTreeSet<String> {
             .and_then(|claim| volume_of(context, &claim));
         volume.is_some_and(|volume| !storage::reaches(&volume, name_of(&node.metadata), &labels))
     };
-    let mut group: BTreeSet<String> = run.spec().claims().iter().cloned().collect();
+    let mut group: BTreeSet<String> = run.work().claims().iter().cloned().collect();
     loop {
         let before = group.len();
         for user in users {
@@ -217,9 +216,7 @@ fn moved_volume(
         None if storage::node_affinity(&volume).is_none() => return Err(Immovable::Shared),
         None => return Err(Immovable::Foreign),
         Some(node) if node == to => return Ok(None),
-        Some(node) => {
-            able_node(context, node, Feature::VolumeAccess).map_err(Immovable::Unreadable)?
-        }
+        Some(node) => ready_node(context, node).map_err(Immovable::Unreadable)?,
     };
     let name = storage::class_of(claim).unwrap_or_default();
     let class =

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
-use quorate_objects::own::operation::{KIND, Operation, Spec, Type};
-use quorate_objects::{Typed as _, kinds, node_features};
+use quorate_objects::own::operation::{KIND, Move, Operation, Work};
+use quorate_objects::{Typed as _, kinds};
 use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
@@ -11,12 +11,11 @@ use crate::manager::ControllerManager;
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Nodes n1 with four CPUs and n2 with one, an old agent on n3, and these local PVCs on n1.
+/// Nodes n1 with four CPUs and n2 with one, and these local PVCs on n1.
 async fn start(names: &[&str]) -> (Cluster, ControllerManager) {
-    let cluster = Cluster::new(3).await;
+    let cluster = Cluster::new(2).await;
     for (name, cpu) in [("n1", "4"), ("n2", "1")] {
         let declare = |node: &mut Node| {
-            node_features::declare(node, &Feature::ALL);
             let room = serde_json::from_value(json!({"cpu": cpu, "pods": "99"})).unwrap();
             node.status.get_or_insert_default().allocatable = room;
             true
@@ -56,14 +55,14 @@ async fn run_on(cluster: &Cluster, mut workload: Value, claims: &[&str], fields:
 
 /// Asserts what a dry run says: its error, or how many PVCs it would move.
 async fn expect(cluster: &Cluster, names: &[&str], node: &str, says: &str) {
-    let claims = Some(names.iter().map(|name| (*name).to_owned()).collect());
-    let spec = Spec {
+    let claims = names.iter().map(|name| (*name).to_owned()).collect();
+    let work = Work::MoveVolumes(Move {
         claims,
-        node: Some(node.into()),
+        node: node.into(),
         dry_run: Some(true),
-        ..Spec::of(Type::MoveVolumes)
-    };
-    let created = cluster.create(Operation::new("default", spec).to_value().unwrap()).await;
+        ..Move::default()
+    });
+    let created = cluster.create(Operation::new("default", work).to_value().unwrap()).await;
     let status =
         || Operation::from_value(&cluster.get(&KIND, created.name()).unwrap()).unwrap().status;
     cluster.until("it has finished", |_| status().phase.is_finished()).await;
@@ -125,7 +124,7 @@ async fn refuses_what_is_no_local_volume() {
     cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "pin", pin).await;
     expect(&cluster, &["pin"], "n2", "/srv/data").await;
     expect(&cluster, &["none"], "n2", "not exist").await;
-    expect(&cluster, &["a"], "n3", "upgrade it").await;
+    expect(&cluster, &["a"], "n3", "node n3 does not exist").await;
     cluster.delete(&kinds::STORAGE_CLASS, "local", DeleteOptions::default()).await;
     expect(&cluster, &["a"], "n2", "StorageClass \"local\"").await;
     let device = json!({

@@ -45,9 +45,6 @@ const KILLED: i32 = 137;
 const TARGET_ERRORS: [&str; 2] = ["[receiver]", "[generator]"];
 /// In the output when the target's disk is full. The holder pods have no locale.
 const NO_SPACE: &str = "No space left on device";
-/// An agent of release 0.3 by default evicts pods when less than the smaller of these is free.
-const RESERVE_PERCENT: u64 = 15;
-const MAX_RESERVE_BYTES: u64 = 2 << 30;
 const DIFFERS: &str = "differs: ";
 /// The line for a hard link that only the sender has.
 const LINK_DIFFERS: &str = "differs: h";
@@ -158,19 +155,9 @@ impl Holders<'_> {
         // `du` also fails when a file is deleted meanwhile, but still prints its sum.
         let script = format!("du -sxk {HOLDER_PATH} 2>&-");
         let used = self.exec(&self.source, &["sh", "-c", &script]).await?.text;
-        let used = number(&used, 0)?.saturating_mul(1024);
+        let used = number(&used)?.saturating_mul(1024);
         // rsync writes a changed file beside its old copy, and the pods go on writing.
         Ok(used.saturating_add(used / 10))
-    }
-
-    /// What a target without reservations can spare.
-    pub async fn spare_bytes(&self) -> StepResult<u64> {
-        let stat = ["stat", "-f", "-c", "%a %b %S", HOLDER_PATH];
-        let free = self.exec(&self.target, &stat).await?.text;
-        let bytes = |index: usize| -> StepResult<u64> {
-            Ok(number(&free, index)?.saturating_mul(number(&free, 2)?))
-        };
-        Ok(spare(bytes(0)?, bytes(1)?))
     }
 
     /// Writes the copy to the target's disk.
@@ -183,15 +170,10 @@ impl Holders<'_> {
     }
 }
 
-fn number(text: &str, index: usize) -> StepResult<u64> {
-    let number = text.split_whitespace().nth(index).and_then(|word| word.parse().ok());
+fn number(text: &str) -> StepResult<u64> {
+    let number = text.split_whitespace().next().and_then(|word| word.parse().ok());
     number
         .ok_or_else(|| StepError::Failed(format!("failed to measure the volume: {}", text.trim())))
-}
-
-/// How much can be written to a disk without putting its node under `DiskPressure`.
-fn spare(free: u64, size: u64) -> u64 {
-    free.saturating_sub((size / 100 * RESERVE_PERCENT).min(MAX_RESERVE_BYTES))
 }
 
 #[cfg(test)]
@@ -226,12 +208,6 @@ mod tests {
             shell(&format!("{split}; Rewrite a b; Links b a; Check a b; stat -c %h b/g")),
             "1\n"
         );
-    }
-
-    #[test]
-    fn eviction_threshold_is_not_spare() {
-        assert_eq!(spare(3 << 30, 1 << 40), 1 << 30);
-        assert_eq!((spare(200, 1000), spare(100, 1000)), (50, 0));
     }
 
     #[test]

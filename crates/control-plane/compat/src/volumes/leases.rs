@@ -1,6 +1,6 @@
-//! Adapter for the moves of the CLI of release 0.3: finishes those that it has committed, and ends those
-//! whose Lease is no longer renewed ([`quorate_objects::volume_access`]). The garbage collector then
-//! deletes the holder pods and staging PVCs, which the Lease owns.
+//! Adapter for the moves of the CLI of release 0.3, which copies the data itself under a Lease. It
+//! finishes a move that the CLI has committed, and ends one whose Lease is no longer renewed. The garbage
+//! collector then deletes the holder pods and staging PVCs, which the Lease owns.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,28 +10,28 @@ use async_trait::async_trait;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use parking_lot::Mutex;
+use quorate_controllers::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
+use quorate_controllers::operations::volumes::swap_all;
 use quorate_objects::kinds;
-use quorate_objects::volume_access::{
-    ACCEPTED, HOLD, LEASE_PREFIX, LEASE_SECONDS, SWAP, Swap, hold_of,
-};
+use quorate_objects::volume_access::{HOLD, LEASE_PREFIX, Swap, hold_of};
 use quorate_registry::{DeleteOptions, EventType, Object, ObjectEvent, Propagation};
 use tokio::time::Instant;
 
-use super::swap_all;
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+/// A move ends when its Lease has not changed for this long, or for its own duration if less.
+const LEASE_SECONDS: u64 = 30;
+/// Lease annotation, by which the leader shows that it knows moves.
+const ACCEPTED: &str = "quorate.dev/accepted";
+/// Lease annotation: a JSON list of [`Swap`]s. Writing it commits the move.
+const SWAP: &str = "quorate.dev/swap-volumes";
 
-/// Keys are the operations' Leases, which need not exist any more.
-pub struct VolumeLeases {
+/// Keys are the moves' Leases, which need not exist any more.
+pub(super) struct VolumeLeases {
     context: Arc<Context>,
     /// The revision of each Lease, and when this leader first saw it. No two clocks are compared.
     seen: Mutex<HashMap<Key, (u64, Instant)>>,
 }
 
 impl VolumeLeases {
-    #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, seen: Mutex::default() }
     }
@@ -92,8 +92,8 @@ impl VolumeLeases {
     }
 }
 
-/// The operation that an object is the Lease of, or is held by.
-fn operation_key(object: &Object) -> Option<Key> {
+/// The move that an object is the Lease of, or is held by.
+fn move_key(object: &Object) -> Option<Key> {
     if *object.kind == kinds::LEASE {
         return object.name().starts_with(LEASE_PREFIX).then(|| key_of(object));
     }
@@ -112,14 +112,14 @@ impl Controller for VolumeLeases {
     }
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
-        event.object.iter().filter_map(|object| operation_key(object)).collect()
+        event.object.iter().filter_map(|object| move_key(object)).collect()
     }
 
     fn all_keys(&self) -> Vec<Key> {
         let cache = self.context.registry().cache();
         let mut objects = cache.list(&kinds::LEASE, None);
         objects.extend(cache.list(&kinds::PERSISTENT_VOLUME_CLAIM, None));
-        objects.iter().filter_map(|object| operation_key(object)).collect()
+        objects.iter().filter_map(|object| move_key(object)).collect()
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
@@ -144,3 +144,7 @@ impl Controller for VolumeLeases {
         Ok(Requeue::Done)
     }
 }
+
+#[cfg(test)]
+#[path = "leases_test.rs"]
+mod tests;
