@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_store::Term;
 use tokio::sync::mpsc;
 
+use crate::event_expiry::Expiry;
 use crate::object::Object;
 
 /// Events that can be queued for writing; further ones are dropped.
@@ -83,12 +84,13 @@ impl EventRecord {
 pub struct EventRecorder {
     queue: mpsc::Sender<EventRecord>,
     pub(crate) dropped: Arc<AtomicU64>,
+    pub(crate) expiry: Arc<parking_lot::Mutex<Expiry>>,
 }
 
 impl EventRecorder {
     pub(crate) fn new() -> (Self, mpsc::Receiver<EventRecord>) {
         let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        (Self { queue, dropped: Arc::default() }, receiver)
+        (Self { queue, dropped: Arc::default(), expiry: Arc::default() }, receiver)
     }
 
     /// Queues an event, or drops it if the queue is full. The second half of the queue is reserved

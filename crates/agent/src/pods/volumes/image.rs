@@ -4,13 +4,10 @@
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::pod_extensions::KEEP_IMAGE_VOLUMES;
 use quorate_runtime::{
     Bind, ContainerSpec, ImageVolume, MountSource, Runtime, RuntimeError, VolumeSpec,
 };
-
-/// Pod annotation. If "true", the pod's image volumes survive its deletion, because
-/// PersistentVolumes have adopted them.
-const KEEP_ANNOTATION: &str = "quorate.dev/keep-image-volumes";
 
 /// Mounts a pod-owned Docker volume at each of `paths` that the container does not already mount.
 ///
@@ -45,7 +42,7 @@ pub async fn mount(
 #[must_use]
 pub fn are_kept(pod: Option<&Pod>) -> bool {
     let annotations = pod.and_then(|pod| pod.metadata.annotations.as_ref());
-    annotations.and_then(|all| all.get(KEEP_ANNOTATION)).is_some_and(|value| value == "true")
+    annotations.and_then(|all| all.get(KEEP_IMAGE_VOLUMES)).is_some_and(|value| value == "true")
 }
 
 /// Removes a container. A container created by an earlier release has anonymous Docker volumes,

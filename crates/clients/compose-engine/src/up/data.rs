@@ -11,6 +11,7 @@ use quorate_compose::translate::{
     Application, DataGroup, MOUNT_ANNOTATION, Workload, service_label,
 };
 use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
+use quorate_objects::pod_extensions::KEEP_IMAGE_VOLUMES;
 use quorate_release::switched_directory;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -29,8 +30,6 @@ use crate::volumes::kept_by_user;
 
 /// Annotation of a PVC that was a pod's ephemeral volume, and has kept that name.
 const INHERITED_ANNOTATION: &str = "compose.quorate.dev/inherited";
-/// Annotation of a pod: the agent leaves its image's volumes when it is deleted.
-const KEEP_ANNOTATION: &str = "quorate.dev/keep-image-volumes";
 /// How long the report waits for the scheduler to choose a node.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -367,7 +366,7 @@ impl<'a> Data<'a> {
                 continue;
             };
             if let Some(pod) = from {
-                let patch = json!({"metadata": {"annotations": {KEEP_ANNOTATION: "true"}}});
+                let patch = json!({"metadata": {"annotations": {KEEP_IMAGE_VOLUMES: "true"}}});
                 self.deployed.patch("Pod", &pod.name, &patch).await?;
             }
             claims::adopt(self.deployed, wanted, volume, node).await?;

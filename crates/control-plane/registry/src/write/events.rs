@@ -8,11 +8,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Event, EventSource};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::jiff::Timestamp;
 use quorate_objects::{kinds, time};
 use quorate_store::Term;
-use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +27,6 @@ const MAX_TRACKED_EVENTS: usize = 4096;
 const BATCH_SIZE: usize = 128;
 /// Events that [`Registry::expire_events`] checks and deletes at a time.
 const EXPIRE_BATCH_SIZE: usize = 500;
-const EVENT_TTL: SignedDuration = SignedDuration::from_hours(1);
 /// Distinct messages per object and reason. Further ones are aggregated into one Event that counts
 /// them and shows the latest.
 const AGGREGATE_THRESHOLD: usize = 10;
@@ -231,13 +229,14 @@ fn new_event(namespace: &str, record: &EventRecord, count: i32) -> Event {
 }
 
 impl Registry {
-    /// Deletes Events whose last occurrence was at least an hour ago. Returns how many were
+    /// Deletes Events that were last written at least an hour ago. Returns how many were
     /// deleted.
     pub async fn expire_events(&self, now: Timestamp, fence: Option<Term>) -> usize {
         let events = self.inner.cache.list(&kinds::EVENT, None);
+        let expiry = self.events().expiry.lock().begin(now, self.inner.cache.revision());
         let mut expired = 0;
         for some in events.chunks(EXPIRE_BATCH_SIZE) {
-            let old = some.iter().filter(|object| is_old(object, now));
+            let old = some.iter().filter(|object| expiry.is_expired(object, now));
             let writes: Vec<Write> = old.map(|object| removal(object)).collect();
             let any = !writes.is_empty();
             let results = self.write_batch(writes, fence).await;
@@ -252,20 +251,6 @@ impl Registry {
         }
         expired
     }
-}
-
-/// The part of an Event that expiry reads. [`Object::typed`] would keep every Event decoded.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct LastSeen {
-    last_timestamp: Option<Time>,
-}
-
-fn is_old(object: &Object, now: Timestamp) -> bool {
-    let Ok(event) = serde_json::from_slice::<LastSeen>(&object.json) else { return false };
-    let created = object.meta.creation_timestamp.as_ref();
-    let last = event.last_timestamp.as_ref().or(created);
-    last.is_some_and(|last| now.duration_since(last.0) >= EVENT_TTL)
 }
 
 fn removal(object: &Object) -> Write {
@@ -332,20 +317,5 @@ mod tests {
         let mut recreated = created(0);
         recreated.object.uid = Some("other".into());
         assert_ne!(aggregator.combine(recreated, now).0, first);
-    }
-
-    #[test]
-    fn age_counts_from_last_occurrence() {
-        let now: Timestamp = "2030-01-01T02:00:00Z".parse().unwrap();
-        for (last, expected) in [
-            (None, true),
-            (Some("2030-01-01T01:00:00Z"), true),
-            (Some("2030-01-01T01:00:01Z"), false),
-        ] {
-            let event = serde_json::json!({"lastTimestamp": last,
-                "metadata": {"name": "e", "creationTimestamp": "2030-01-01T00:00:00Z"}});
-            let event = Object::from_value(&kinds::EVENT, event, 1).unwrap();
-            assert_eq!(is_old(&event, now), expected, "{last:?}");
-        }
     }
 }

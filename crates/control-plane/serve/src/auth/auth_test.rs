@@ -585,4 +585,14 @@ async fn an_operation_needs_the_rights_for_what_it_does() {
         cancelled["spec"]["cancel"] = json!(true);
         f.registry.update(cancelled, &options).await.unwrap();
     }
+    // As with the annotation that asks for a backup, it is enough to patch the PVC.
+    let rule =
+        json!({"apiGroups": [""], "resources": ["persistentvolumeclaims"], "verbs": ["patch"]});
+    f.create(json!({"apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": "patch"}, "rules": [rule]})).await;
+    f.bind("patch", Some("default"), jane()).await;
+    for (type_, is_allowed) in [("BackUpVolume", true), ("PruneBackups", false)] {
+        let new = json!({"apiVersion": "quorate.dev/v1", "kind": "Operation", "spec": {"type": type_, "claims": ["a"]},
+            "metadata": {"namespace": "default", "generateName": "o-"}});
+        assert_eq!(f.registry.create(new, &options).await.is_ok(), is_allowed);
+    }
 }

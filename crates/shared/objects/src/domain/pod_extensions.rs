@@ -20,6 +20,8 @@ pub const HOSTNAME: &str = "quorate.dev/hostname";
 /// The owners of the files in ConfigMap, Secret, downward API and projected volumes, as
 /// `VOLUME=UID:GID,...`.
 pub const VOLUME_OWNERS: &str = "quorate.dev/volume-owners";
+/// If "true", the volumes of the pod's images outlast it, so that PVs can adopt them.
+pub const KEEP_IMAGE_VOLUMES: &str = "quorate.dev/keep-image-volumes";
 /// The replica's number, from 1. If a template has it, the ReplicaSet controller sets its value.
 pub const SLOT: &str = "quorate.dev/slot";
 

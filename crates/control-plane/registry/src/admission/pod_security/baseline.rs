@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_objects::pod_extensions::DEVICES_PREFIX;
+use quorate_objects::pod_extensions::{DEVICES_PREFIX, KEEP_IMAGE_VOLUMES};
 use serde_json::Value;
 
 use super::standard::{
     PodView, Standard, Violation, items, named, plural, quoted, record, text, uses,
 };
 
+pub(super) const KEPT_VOLUMES: &str = "kept image volumes";
 const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 const DEFAULT_CAPABILITIES: [&str; 13] = [
@@ -101,6 +102,13 @@ pub(super) fn devices(pod: &PodView<'_>) -> Option<Violation> {
         .map(|(key, value)| format!("{key}={}", text(value)))
         .collect();
     (!found.is_empty()).then(|| Violation { reason: "host devices", detail: found.join(", ") })
+}
+
+/// Quorate's own check: such a volume stays on its node for good, outside any quota.
+pub(super) fn kept_volumes(pod: &PodView<'_>) -> Option<Violation> {
+    let violation =
+        || Violation { reason: KEPT_VOLUMES, detail: format!("{KEEP_IMAGE_VOLUMES}=true") };
+    (pod.annotations[KEEP_IMAGE_VOLUMES] == "true").then(violation)
 }
 
 pub(super) fn host_namespaces(pod: &PodView<'_>) -> Option<Violation> {

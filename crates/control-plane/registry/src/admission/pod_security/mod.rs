@@ -65,8 +65,12 @@ pub(crate) fn validate(
     let running = running.filter(|old| old.images() == pod.images());
     let modes = modes_of(cache, defaults, request.namespace);
     let name = object["metadata"]["name"].as_str().unwrap_or(request.name);
+    // `compose up` marks a running pod whose volumes it adopts, which takes an administrator.
+    let is_admin = || request.user.groups.iter().flatten().any(|group| group == "system:masters");
+    let may_keep_volumes = running.is_some() && is_admin();
     let violated = |standard: Standard| {
         let mut all = standard.check(&pod);
+        all.retain(|violation| !(may_keep_volumes && violation.reason == baseline::KEPT_VOLUMES));
         if let Some(old) = running.as_ref().filter(|_| !all.is_empty()) {
             let known = standard.check(old);
             all.retain(|violation| !known.contains(violation));

@@ -157,6 +157,27 @@ async fn update_cannot_add_violation() {
 }
 
 #[tokio::test]
+async fn only_an_administrator_keeps_the_image_volumes_of_a_baseline_pod() {
+    let fixture = fixture().await;
+    enforce(&fixture, "baseline").await.unwrap();
+    let in_group = |group: &str| {
+        let user = serde_json::from_value(json!({"groups": [group]})).unwrap();
+        WriteOptions { user: Some(std::sync::Arc::new(user)), ..WriteOptions::default() }
+    };
+    let (registry, editor) = (&fixture.registry, in_group("editors"));
+    let mut new = pod(json!({}), json!({}));
+    let mut stored = registry.create(new.clone(), &editor).await.unwrap().value();
+    let annotations = json!({"quorate.dev/keep-image-volumes": "true"});
+    stored["metadata"]["annotations"] = annotations.clone();
+    new["metadata"] = json!({"name": "q", "namespace": "default", "annotations": annotations});
+    let created = registry.create(new, &WriteOptions::default()).await;
+    for refused in [created, registry.update(stored.clone(), &editor).await] {
+        assert!(refused.unwrap_err().to_string().contains("keep-image-volumes"));
+    }
+    registry.update(stored, &in_group("system:masters")).await.unwrap();
+}
+
+#[tokio::test]
 async fn baseline_forbids_devices() {
     let fixture = fixture().await;
     let (registry, options) = (&fixture.registry, WriteOptions::default());

@@ -66,6 +66,7 @@ impl Standard {
             baseline::app_armor(pod),
             when(!strict(22), baseline::capabilities),
             baseline::devices(pod),
+            baseline::kept_volumes(pod),
             baseline::host_namespaces(pod),
             when(!strict(0), baseline::host_path_volumes),
             baseline::host_ports(pod),
