@@ -16,10 +16,7 @@ use quorate_registry::{EventType, Object, ObjectEvent, Propagation};
 use tokio::time::Instant;
 
 use super::attachment_plan::{Planner, Progress, Report};
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// How often an unchanged warning is repeated, because Events expire.
 const REPEAT_WARNING: Duration = Duration::from_secs(120);

@@ -12,10 +12,7 @@ use quorate_objects::{csi, kinds, node, pod, volume_access};
 use quorate_registry::{EventType, Object, ObjectEvent};
 
 use super::release;
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// The label of hollow nodes, which only simulate containers.
 pub(super) const HOLLOW: &str = "quorate.dev/hollow";
@@ -51,9 +48,16 @@ impl PvcBinder {
         Self { context }
     }
 
-    fn key(&self, namespace: &str, name: &str) -> Key {
-        let kind = &kinds::PERSISTENT_VOLUME_CLAIM;
-        Key { kind, namespace: namespace.to_owned(), name: name.to_owned() }
+    /// The keys of all unbound PVCs.
+    fn pending(&self) -> Vec<Key> {
+        let is_open = |object: &&Arc<Object>| {
+            let claim = object.typed::<PersistentVolumeClaim>();
+            claim.is_ok_and(|it| {
+                it.status.as_ref().and_then(|status| status.phase.as_deref()) != Some("Bound")
+            })
+        };
+        let all = self.context.registry().cache().list(&kinds::PERSISTENT_VOLUME_CLAIM, None);
+        all.iter().filter(is_open).map(|object| key_of(object)).collect()
     }
 
     /// Removes the protection finalizer of a terminating PVC once no pod uses it.
@@ -399,7 +403,7 @@ impl Controller for PvcBinder {
                 let volume = object.typed::<PersistentVolume>().ok()?;
                 let reference = storage::claim_ref(&volume)?;
                 let text = |text: &Option<String>| text.clone().unwrap_or_default();
-                Some(self.key(&text(&reference.namespace), &text(&reference.name)))
+                Some(key(&text(&reference.namespace), &text(&reference.name)))
             };
             // An available PV may satisfy any pending PVC.
             let mut keys = claim(object).map_or_else(|| self.pending(), |key| vec![key]);
@@ -417,7 +421,7 @@ impl Controller for PvcBinder {
             let pod = claims.then(|| object.typed::<Pod>().ok()).flatten();
             return pod.map_or_else(Vec::new, |pod| {
                 let claims = storage::claims_of(&pod);
-                claims.map(|(_, claim)| self.key(object.namespace(), &claim)).collect()
+                claims.map(|(_, claim)| key(object.namespace(), &claim)).collect()
             });
         }
         Vec::new()
@@ -445,17 +449,6 @@ impl Controller for PvcBinder {
     }
 }
 
-impl PvcBinder {
-    /// The keys of all unbound PVCs.
-    fn pending(&self) -> Vec<Key> {
-        let claims = self.context.list::<PersistentVolumeClaim>(None);
-        let open = claims.iter().filter(|claim| {
-            let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
-            phase != Some("Bound")
-        });
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let keys = open
-            .map(|claim| self.key(&text(&claim.metadata.namespace), &text(&claim.metadata.name)));
-        keys.collect()
-    }
+fn key(namespace: &str, name: &str) -> Key {
+    Key::new(&kinds::PERSISTENT_VOLUME_CLAIM, namespace, name)
 }

@@ -9,10 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{kinds, pod};
 use quorate_registry::{EventKind, EventType, Object, ObjectEvent};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Creates the PVCs for `volumes[].ephemeral`. Keys are pods.
 pub struct EphemeralClaims {

@@ -4,29 +4,18 @@ use quorate_objects::{Kind, kinds, storage, volume_access};
 use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
-use crate::fake::{Cluster, options};
-use crate::manager::ControllerManager;
+use crate::fake::{Cluster, bare_pod, manifest};
 
-async fn start(cluster: &Cluster) -> ControllerManager {
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
-    let ready = |c: &Cluster| {
-        let nodes = c.registry.cache().list(&kinds::NODE, None);
-        nodes.iter().all(|n| n.value()["status"]["conditions"][0]["status"] == json!("True"))
-    };
-    cluster.until("all nodes are ready", ready).await;
-    leader
+/// An object whose spec is `spec` with the fields of `more`.
+fn with_spec(kind: &Kind, name: &str, mut spec: Value, more: &Value) -> Value {
+    spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    manifest(kind, name, json!({"spec": spec}))
 }
 
-fn claim(name: &str, spec: &Value) -> Value {
-    let mut value = json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
-    });
-    for (field, content) in spec.as_object().unwrap() {
-        value["spec"][field] = content.clone();
-    }
-    value
+fn claim(name: &str, more: &Value) -> Value {
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    with_spec(&kinds::PERSISTENT_VOLUME_CLAIM, name, spec, more)
 }
 
 fn class(name: &str, provisioner: &str, reclaim: &str, default: bool) -> Value {
@@ -38,24 +27,16 @@ fn class(name: &str, provisioner: &str, reclaim: &str, default: bool) -> Value {
 }
 
 fn pod_with(name: &str, volume: &Value) -> Value {
-    let mut volume = volume.clone();
-    volume["name"] = json!("data");
-    json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "default"},
-        "spec": {"containers": [{"name": "c", "image": "a"}], "volumes": [volume]},
-    })
+    let mut pod = bare_pod(name, "a");
+    pod["spec"]["volumes"] = json!([volume]);
+    pod["spec"]["volumes"][0]["name"] = json!("data");
+    pod
 }
 
 fn static_volume(name: &str, class: &str, size: &str, more: &Value) -> Value {
-    let mut value = json!({
-        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
-        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size},
-            "storageClassName": class, "hostPath": {"path": "/x"}},
-    });
-    for (field, content) in more.as_object().unwrap() {
-        value["spec"][field] = content.clone();
-    }
-    value
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size},
+        "storageClassName": class, "hostPath": {"path": "/x"}});
+    with_spec(&kinds::PERSISTENT_VOLUME, name, spec, more)
 }
 
 fn phase(cluster: &Cluster, claim: &str) -> Option<String> {
@@ -87,8 +68,7 @@ fn said(cluster: &Cluster, reason: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pvc_is_provisioned_on_first_consumer_node() {
-    let cluster = Cluster::new(3).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(3).await;
     cluster.create(claim("data", &json!({}))).await;
     cluster.until("it waits", |c| said(c, "WaitForFirstConsumer").is_some()).await;
     let uses = json!({"persistentVolumeClaim": {"claimName": "data"}});
@@ -126,8 +106,7 @@ async fn pvc_is_provisioned_on_first_consumer_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn immediate_binding_with_retain_keeps_data() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(class("kept", storage::PROVISIONER, "Retain", false)).await;
     cluster.create(claim("data", &json!({"storageClassName": "kept"}))).await;
     cluster.until("it is bound", |c| phase(c, "data").as_deref() == Some("Bound")).await;
@@ -152,8 +131,7 @@ async fn immediate_binding_with_retain_keeps_data() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unprovisionable_pvc_reports_reason() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(claim("shared", &json!({"accessModes": ["ReadWriteMany"]}))).await;
     cluster.until("it says so", |c| said(c, "ProvisioningFailed").is_some()).await;
     assert!(said(&cluster, "ProvisioningFailed").unwrap().contains("use ReadWriteOnce"));
@@ -177,8 +155,7 @@ async fn unprovisionable_pvc_reports_reason() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn binds_smallest_matching_pv() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(class("slow", storage::NO_PROVISIONER, "Retain", false)).await;
     for (name, size) in [("small", "1Mi"), ("large", "9Gi"), ("right", "2Gi")] {
         cluster.create(static_volume(name, "slow", size, &json!({}))).await;
@@ -207,8 +184,7 @@ async fn binds_smallest_matching_pv() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ephemeral_pvc_follows_pod_lifecycle() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     let brings = json!({"ephemeral": {"volumeClaimTemplate": {"spec": {
         "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}}});
     cluster.create(pod_with("one", &brings)).await;
@@ -222,19 +198,9 @@ async fn ephemeral_pvc_follows_pod_lifecycle() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn default_class_is_assigned_retroactively() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
-    cluster
-        .registry
-        .modify::<k8s_openapi::api::storage::v1::StorageClass>(
-            &kinds::STORAGE_CLASS,
-            "",
-            storage::LOCAL_CLASS,
-            &WriteOptions::default(),
-            |class| class.metadata.annotations.take().is_some(),
-        )
-        .await
-        .unwrap();
+    let (cluster, leader) = Cluster::running(1).await;
+    let demote = |class: &mut Value| class["metadata"]["annotations"] = json!({});
+    cluster.change(&kinds::STORAGE_CLASS, storage::LOCAL_CLASS, demote).await;
     cluster.settle().await;
     cluster.create(claim("data", &json!({}))).await;
     cluster.until("it says so", |c| said(c, "FailedBinding").is_some()).await;
@@ -247,8 +213,7 @@ async fn default_class_is_assigned_retroactively() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn staging_pvc_takes_no_existing_pv() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(class("mine", storage::PROVISIONER, "Delete", false)).await;
     cluster.create(static_volume("filled", "mine", "1Gi", &json!({}))).await;
     let mut staging = claim("staging", &json!({"storageClassName": "mine"}));
@@ -282,8 +247,7 @@ fn annotation(cluster: &Cluster, key: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_waits_for_external_provisioner() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let mut disk = class("disk", "example.com/directories", "Delete", false);
     disk["volumeBindingMode"] = json!("WaitForFirstConsumer");
     cluster.create(disk).await;
@@ -314,8 +278,7 @@ async fn pod_waits_for_external_provisioner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn csi_volume_is_left_to_its_sidecars() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(class("disk", DRIVER, "Delete", false)).await;
     cluster.create(claim("data", &json!({"storageClassName": "disk"}))).await;
     let asked = |c: &Cluster| annotation(c, storage::STORAGE_PROVISIONER[0]) == DRIVER;
@@ -347,8 +310,7 @@ async fn csi_volume_is_left_to_its_sidecars() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pvc_with_data_source_takes_no_empty_pv() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(class("disk", DRIVER, "Delete", false)).await;
     cluster.create(static_volume("empty", "disk", "1Gi", &json!({}))).await;
     let source = json!({"kind": "PersistentVolumeClaim", "name": "original"});
@@ -381,7 +343,7 @@ async fn upgrade_does_not_release_failed_pv() {
     };
     let (kind, options) = (&kinds::PERSISTENT_VOLUME, WriteOptions::default());
     cluster.registry.modify_status(kind, "", "v", &options, fail).await.unwrap();
-    let leader = start(&cluster).await;
+    let leader = cluster.lead();
     let explained = |c: &Cluster| {
         let message = volumes(c).first().map(|volume| volume["status"]["message"].to_string());
         message.is_some_and(|text| text.contains("its data is kept"))
@@ -393,8 +355,7 @@ async fn upgrade_does_not_release_failed_pv() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mounted_csi_volume_is_not_released() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(class("disk", DRIVER, "Delete", false)).await;
     cluster.create(claim("data", &json!({"storageClassName": "disk"}))).await;
     provision(&cluster).await;

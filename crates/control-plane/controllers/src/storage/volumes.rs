@@ -13,10 +13,7 @@ use quorate_registry::{EventType, ObjectEvent, Propagation};
 use super::claims::HOLLOW;
 use super::swap::replaced_by;
 use super::{identity, release};
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// How often the node that deletes a shared volume is checked.
 const CLEANUP_RECHECK: Duration = Duration::from_secs(10);

@@ -11,7 +11,6 @@ use quorate_objects::k8s_openapi::api::core::v1::Secret;
 use quorate_objects::volume_backup::{Destination, READ_ONLY, SECRET};
 
 use super::claim_name::parse_claim;
-use super::request::check_masters;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
@@ -58,7 +57,6 @@ impl Configure {
         let mut secret = found.unwrap_or_default();
         let previous = Destination::of(&secret).ok().map(|destination| destination.url);
         if let Some(url) = &self.url {
-            check_masters(&client).await?;
             set_destination(&mut secret, url, password, |name| std::env::var(name).ok())?;
         }
         if let Some(read_only) = self.read_only {

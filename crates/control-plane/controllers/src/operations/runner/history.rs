@@ -8,10 +8,7 @@ use quorate_objects::time;
 use quorate_registry::{ObjectEvent, Propagation};
 use tokio::sync::Notify;
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// How many finished operations of each type stay in a namespace.
 const KEPT: usize = 10;
