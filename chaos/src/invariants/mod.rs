@@ -229,7 +229,7 @@ pub const FAULTS_NAMED: &str = cluster::health::NAMED.name;
 /// Checks every invariant.
 #[must_use]
 pub fn check(evidence: &Evidence) -> Vec<Verdict> {
-    INVARIANTS.iter().map(|invariant| verdict(invariant, invariant.findings(evidence))).collect()
+    INVARIANTS.iter().map(|invariant| verdict(invariant, evidence)).collect()
 }
 
 /// Was any invariant broken?
@@ -238,7 +238,11 @@ pub fn any_violation(verdicts: &[Verdict]) -> bool {
     verdicts.iter().any(|verdict| matches!(verdict.outcome, Outcome::Violated(_)))
 }
 
-fn verdict(invariant: &Invariant, findings: Findings) -> Verdict {
+fn verdict(invariant: &Invariant, evidence: &Evidence) -> Verdict {
+    conclude(invariant, invariant.findings(evidence))
+}
+
+fn conclude(invariant: &Invariant, findings: Findings) -> Verdict {
     let outcome = if !findings.violations.is_empty() {
         Outcome::Violated(shortened(findings.violations))
     } else if !findings.not_decided.is_empty() {
