@@ -81,7 +81,6 @@ fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
         | Feature::PushedImages
         | Feature::Restarts
         | Feature::VolumeBackups => has_disk,
-        _ => true,
     };
     Feature::ALL.into_iter().filter(has).collect()
 }

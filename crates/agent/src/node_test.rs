@@ -69,7 +69,6 @@ fn runtime_handlers_become_node_labels() {
 fn status_report_repeats_registered_features() {
     let options = AgentOptions::new("n", vec![], "/tmp".into(), "127.0.1.1".parse().unwrap());
     let node = object(&options, &RuntimeInfo::default(), NodeResources::default());
-    assert!(node_features::supports(&node, Feature::ChunkedAssignments));
     assert!(!node_features::supports(&node, Feature::FloatingAddresses));
     let report = status(Vec::new(), &NodeProblems::default(), options.node_address, false);
     assert_eq!(report.declared_features, node.status.unwrap().declared_features);

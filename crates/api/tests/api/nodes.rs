@@ -440,7 +440,7 @@ async fn stream_errors_explain_the_cause() {
     let (attached, stream) = tokio::join!(raw.attach(request), Stream::open(&master, &mut session));
     stream.fail("NotFound", "no such").await;
     let error = soon("an error", attached.unwrap().into_inner().message()).await.unwrap_err();
-    assert_eq!((error.code(), error.message()), (tonic::Code::NotFound, "no such"));
+    assert_eq!((error.code(), error.message()), (Code::NotFound, "no such"));
 }
 
 #[tokio::test]

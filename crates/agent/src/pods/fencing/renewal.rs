@@ -42,8 +42,6 @@ enum RenewalError {
     RuntimeDown,
     #[error("no master is reachable")]
     NoMaster,
-    #[error("the leader does not support fencing; upgrade all masters")]
-    Unsupported,
     #[error("the leader did not respond")]
     Timeout,
 }

@@ -119,13 +119,13 @@ fn a_node_with_an_unresponsive_runtime_keeps_its_ports() {
 
 #[test]
 fn only_eligible_nodes_announce() {
-    for obstacle in [EXCLUDED, HOLLOW, "old agent", "no endpoint"] {
+    for obstacle in [EXCLUDED, HOLLOW, "no feature", "no endpoint"] {
         let mut cluster = Cluster::new(Some("192.0.2.10"));
         cluster.add(json!({}));
         assert_eq!(cluster.step(), ["10 n1 FloatingAddress"]);
         match obstacle {
             "no endpoint" => cluster.spec(0).external_traffic_policy = Some("Local".to_owned()),
-            "old agent" => {
+            "no feature" => {
                 Arc::make_mut(&mut cluster.nodes[0]).status.as_mut().unwrap().declared_features =
                     None
             }

@@ -27,8 +27,6 @@ pub(super) struct Nodes {
     capable: BTreeMap<String, Member>,
     /// The nodes whose agents lack the feature.
     others: BTreeSet<String>,
-    /// The nodes whose agents run the image that a pod names, whatever its architecture.
-    without_variants: BTreeSet<String>,
 }
 
 impl Nodes {
@@ -42,9 +40,6 @@ impl Nodes {
                     let architecture = info.map(|it| it.architecture.clone()).unwrap_or_default();
                     let zone = node::zone(&found).map(str::to_owned);
                     let member = Member { is_ready: node::is_ready(&found), architecture, zone };
-                    if !node_features::supports(&found, Feature::ImageVariants) {
-                        nodes.without_variants.insert(name.clone());
-                    }
                     nodes.capable.insert(name, member);
                 }
                 _ => drop(nodes.others.insert(name)),
@@ -123,13 +118,6 @@ impl Nodes {
         let Config { architecture, os, .. } = config;
         let has_variant =
             |member: &Member| variants.iter().any(|it| it.architecture == member.architecture);
-        let outdated = (self.without_variants.iter())
-            .filter(|name| self.capable.get(name.as_str()).is_some_and(has_variant));
-        if let Some(names) = some_of(outdated) {
-            let text =
-                format!("{names} would run the image for {architecture}; upgrade the agents");
-            return Err(status(Code::FailedPrecondition, "OutdatedAgent", text));
-        }
         let foreign: Vec<(&String, &Member)> = (self.capable.iter())
             .filter(|(_, member)| os != "linux" || member.architecture != *architecture)
             .filter(|(_, member)| !has_variant(member))
@@ -207,10 +195,10 @@ mod tests {
     }
 
     #[test]
-    fn variant_needs_a_current_agent() {
+    fn variant_lets_another_architecture_run_the_image() {
         let member = Member { is_ready: true, architecture: "arm64".into(), zone: None };
         let capable = BTreeMap::from([("b".to_owned(), member)]);
-        let mut nodes = Nodes { capable, ..Nodes::default() };
+        let nodes = Nodes { capable, ..Nodes::default() };
         let config =
             Config::parse(br#"{"architecture":"amd64","os":"linux","rootfs":{}}"#).unwrap();
         let variant = json!({
@@ -219,9 +207,6 @@ mod tests {
         });
         let variant: Image = serde_json::from_value(variant).unwrap();
         assert!(nodes.check_platform(&config, &[&variant]).unwrap().is_empty());
-        nodes.without_variants.insert("b".to_owned());
-        let refusal = nodes.check_platform(&config, &[&variant]).unwrap_err();
-        assert_eq!(refusal.code(), Code::FailedPrecondition);
     }
 
     #[test]
