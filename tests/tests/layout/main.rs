@@ -75,7 +75,8 @@ const LAYERS: &[(&str, &str)] = &[
     ("simulator", "agent chaos client encryption master objects pki turmoil"),
     ("test-programs", "client testkit"),
     ("testkit", "client node-fs objects proto"),
-    ("cel", ""),
+    // The library of the same name.
+    ("cel", "cel"),
     ("clock", ""),
     ("fs-util", ""),
     ("host", ""),
@@ -94,7 +95,8 @@ const LAYERS: &[(&str, &str)] = &[
 const UTILITIES: &str = "fs-util host metrics net-util process-local";
 
 /// What tests inside a crate may use beyond that.
-const TESTS_ONLY: &[(&str, &str)] = &[("api", "client"), ("workstation", "testkit")];
+const TESTS_ONLY: &[(&str, &str)] =
+    &[("api", "client"), ("release", "compose"), ("workstation", "testkit")];
 
 /// Crates from elsewhere that only some of ours may depend on.
 const RESERVED: &[(&str, &str)] = &[
