@@ -320,25 +320,6 @@ async fn client_behind(master: &Master, rewrite: fn(&mut axum::extract::Request)
 }
 
 #[tokio::test]
-async fn falls_back_to_client_side_apply() {
-    let master = Master::start().await;
-    let client = client_behind(&master, |request| {
-        if request.uri().path().ends_with("/Apply") {
-            *request.uri_mut() = "/quorate.v1.Objects/Missing".parse().unwrap();
-        }
-    });
-    let (client, options) = (client.await, WriteOptions::default());
-    let first = deployment(json!({"name": "web", "image": "web:1", "args": ["dropped"]}));
-    let second = deployment(json!({"name": "web", "image": "web:1"}));
-    assert_eq!(client.apply(&first, &options).await.unwrap().change, Change::Created);
-    assert_eq!(client.apply(&first, &options).await.unwrap().change, Change::Unchanged);
-    let applied = client.apply(&second, &options).await.unwrap();
-    let args = applied.object.value.pointer("/spec/template/spec/containers/0/args");
-    assert_eq!((applied.change, args), (Change::Configured, None));
-    assert_eq!(master.client().apply(&second, &options).await.unwrap().change, Change::Unchanged);
-}
-
-#[tokio::test]
 async fn client_apply_creates_without_patch_permission() {
     let master = Master::start().await;
     for verb in ["get", "create"] {

@@ -12,8 +12,6 @@ use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::output::progress::Progress;
 
-/// The cluster version that has Operations.
-pub(crate) const FIRST_VERSION: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command stops waiting when the masters do not answer, or a step that must succeed keeps failing,
 /// for this long.
@@ -29,17 +27,8 @@ pub(crate) async fn run(client: &Client, namespace: &str, work: Work) -> Result<
 pub(crate) async fn attempt(client: &Client, namespace: &str, work: Work) -> Result<Status> {
     let operation = match Box::pin(start(client, namespace, work)).await {
         Ok(operation) => operation,
-        Err(_)
-            if Box::pin(client.status())
-                .await
-                .is_ok_and(|it| it.cluster_version < FIRST_VERSION) =>
-        {
-            return Err(CliError::local(
-                "this command needs cluster version 4: upgrade all masters and run `quorate upgrade \
-                 finalize`, or use the CLI of release 0.3 until then",
-            ));
-        }
-        Err(error) => return Err(error),
+        // An old cluster's own error, an unknown kind, would only confuse.
+        Err(error) => return crate::skew::check(client).await.and(Err(error)),
     };
     tokio::select! {
         status = Box::pin(follow(client, &operation)) => status,
