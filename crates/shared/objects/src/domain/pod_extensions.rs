@@ -77,6 +77,12 @@ pub struct Owner {
     pub group: u32,
 }
 
+/// Whether the annotation `key` is fixed at the pod's creation, like the fields that it extends.
+pub(crate) fn is_immutable(key: &str) -> bool {
+    [fencing::ANNOTATION, HOSTNAME, HOST_TOOLS, VOLUME_OWNERS].contains(&key)
+        || key.starts_with(DEVICES_PREFIX)
+}
+
 /// The feature that a node needs in order to honour the annotation `key`.
 #[must_use]
 pub fn feature_of(key: &str) -> Option<Feature> {

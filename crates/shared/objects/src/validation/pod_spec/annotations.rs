@@ -45,8 +45,7 @@ pub(super) fn check(meta: &ObjectMeta, spec: &PodSpec, path: Path<'_>, errors: &
 /// Refuses a change of the annotations that extend a pod's spec, which its node was chosen for.
 pub(super) fn check_update(new: &ObjectMeta, old: &ObjectMeta, errors: &mut Errors) {
     let keys = [new, old].into_iter().flat_map(|meta| meta.annotations.iter().flatten());
-    let extensions =
-        keys.map(|(key, _)| key).filter(|key| pod_extensions::feature_of(key).is_some());
+    let extensions = keys.map(|(key, _)| key).filter(|key| pod_extensions::is_immutable(key));
     for key in extensions.collect::<BTreeSet<_>>() {
         let [new, old] = [new, old].map(|meta| meta.annotations.as_ref().and_then(|a| a.get(key)));
         if new != old {
