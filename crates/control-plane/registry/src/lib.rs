@@ -9,7 +9,6 @@ mod cidrs;
 mod converted_selector;
 mod departed_nodes;
 mod error;
-mod event_expiry;
 mod events;
 mod fencing_leases;
 mod heartbeats;

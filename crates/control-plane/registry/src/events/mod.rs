@@ -1,5 +1,7 @@
 //! Event recorder: a non-blocking, bounded queue through which components emit Kubernetes Events.
 
+mod expiry;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,7 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_store::Term;
 use tokio::sync::mpsc;
 
-use crate::event_expiry::Expiry;
+use self::expiry::Expiry;
 use crate::object::Object;
 
 /// Events that can be queued for writing; further ones are dropped.
