@@ -180,8 +180,8 @@ async fn restarted_agent_adopts_pods_and_removes_unassigned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_master_gets_heartbeats_but_changes_no_container() {
     let mut cluster = Cluster::start("old", 35).await;
-    cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
-    cluster.status("p", "running", |s, _| running(s)).await;
+    cluster.assign(&[pod("old", "Always", &[("c", "exec sleep 1000")])]).await;
+    cluster.status("old", "running", |s, _| running(s)).await;
     let before = starts(&cluster);
     cluster.stop_agent().await;
     cluster.downgrade();
@@ -261,8 +261,8 @@ async fn foreign_or_incompatible_master_leaves_containers_running() {
     let mut cluster = Cluster::start("impostor", 70).await;
     let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
     (cluster.revision, cluster.incarnation) = (100, Some(7));
-    cluster.assign(&[sleeper("keep")]).await;
-    cluster.status("keep", "running", |s, _| running(s)).await;
+    cluster.assign(&[sleeper("kept")]).await;
+    cluster.status("kept", "running", |s, _| running(s)).await;
     let before = starts(&cluster);
 
     cluster.stop_agent().await;
@@ -279,8 +279,8 @@ async fn foreign_or_incompatible_master_leaves_containers_running() {
         cluster.until_sessions(sessions + 1).await;
     }
     (cluster.term, cluster.revision, cluster.incarnation) = (2, 100, None);
-    cluster.assign(&[sleeper("keep"), sleeper("new")]).await;
-    cluster.status("new", "running", |s, _| running(s)).await;
+    cluster.assign(&[sleeper("kept"), sleeper("added")]).await;
+    cluster.status("added", "running", |s, _| running(s)).await;
     let after = starts(&cluster);
     assert!(before.iter().all(|start| after.contains(start)), "{before:?} {after:?}");
 }
@@ -288,8 +288,8 @@ async fn foreign_or_incompatible_master_leaves_containers_running() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cloned_data_dir_starts_no_pods() {
     let mut cluster = Cluster::start("clone", 80).await;
-    cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
-    cluster.status("p", "running", |s, _| running(s)).await;
+    cluster.assign(&[pod("cloned", "Always", &[("c", "exec sleep 1000")])]).await;
+    cluster.status("cloned", "running", |s, _| running(s)).await;
     cluster.stop_agent().await;
     for id in cluster.containers() {
         docker(&["rm", "-f", &id]);

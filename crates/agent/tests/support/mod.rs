@@ -469,7 +469,8 @@ impl Drop for Cluster {
     }
 }
 
-/// A pod whose containers each run a shell script.
+/// A pod whose containers each run a shell script. `name` is also its uid, from which containers get
+/// their names, so no two tests may use the same.
 pub fn pod(name: &str, policy: &str, scripts: &[(&str, &str)]) -> Value {
     let containers: Vec<Value> = scripts
         .iter()

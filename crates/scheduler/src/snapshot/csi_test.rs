@@ -65,6 +65,8 @@ fn node_needs_the_driver() {
         let mut snapshot = cluster(&["n1", "n2"], Value::Null);
         snapshot.claims.csi.set_node("n1", None);
         assert_eq!(outcome(&mut snapshot, &object), "n2");
+        // A provisioner counts as a CSI driver only while some CSINode lists it.
+        register(&mut snapshot, "gone", None);
         snapshot.claims.csi.set_node("n2", None);
         let why = outcome(&mut snapshot, &object);
         assert!(why.contains("2 node(s) did not have the CSI driver"), "{why}");
