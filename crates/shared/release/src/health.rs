@@ -252,6 +252,9 @@ pub fn blocker(claim: &Value) -> Option<String> {
             "its restore has failed: {error}; run `quorate volume restore {target}`"
         ));
     }
+    if Record::copy_in(&typed).is_restoring() {
+        return None;
+    }
     let accepted = annotation(claim, ACCEPT_LOSS);
     let loss = Loss::of_claim(&typed).filter(|loss| accepted != Some(loss.id.as_str()))?;
     Some(format!(
