@@ -7,12 +7,8 @@ use super::*;
 fn each_waiter_receives_its_own_reply() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (here, there) = (runtime(), runtime());
-    for (near, far) in [
-        (0, 1),
-        (3, MIN_WAITERS_TO_DELEGATE - 1),
-        (MIN_WAITERS_TO_DELEGATE, MIN_WAITERS_TO_DELEGATE),
-        (1, 4 * MIN_WAITERS_TO_DELEGATE),
-    ] {
+    let many = MIN_WAITERS_TO_DELEGATE;
+    for (near, far) in [(0, 1), (3, many - 1), (many, many), (1, 4 * many)] {
         let waiters = |runtime: &tokio::runtime::Runtime, count| {
             runtime.block_on(async { (0..count).map(|_| Waiter::new()).collect::<Vec<_>>() })
         };

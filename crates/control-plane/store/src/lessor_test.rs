@@ -23,16 +23,15 @@ fn run(
     let log = Arc::new(Mutex::new(Vec::new()));
     let (lessor, proposed) = (Arc::clone(lessor), Arc::clone(&log));
     tokio::spawn(async move {
-        lessor
-            .expire(|id, term| {
-                proposed.lock().push((id, term, Instant::now()));
-                let came = propose(id, term);
-                if came == Revocation::Done {
-                    lessor.change(vec![LeaseChange::Revoked { id }]);
-                }
-                std::future::ready(came)
-            })
-            .await;
+        let revoke = |id, term| {
+            proposed.lock().push((id, term, Instant::now()));
+            let outcome = propose(id, term);
+            if outcome == Revocation::Done {
+                lessor.change(vec![LeaseChange::Revoked { id }]);
+            }
+            std::future::ready(outcome)
+        };
+        lessor.expire(revoke).await;
     });
     log
 }
@@ -149,12 +148,8 @@ async fn renewal_stays_blocked_after_failed_retry() {
     let lessor = lessor(Some(1));
     let attempts = std::sync::atomic::AtomicUsize::new(0);
     let first = move || attempts.fetch_add(1, std::sync::atomic::Ordering::Relaxed) == 0;
-    let log = run(
-        &lessor,
-        move |_, _| {
-            if first() { Revocation::Unknown } else { Revocation::NotProposed }
-        },
-    );
+    let propose = move |_, _| if first() { Revocation::Unknown } else { Revocation::NotProposed };
+    let log = run(&lessor, propose);
     sleep(12).await;
     assert!(log.lock().len() > 2, "{:?}", log.lock());
     let renewed = tokio::time::timeout(Duration::from_secs(60), lessor.renew(1)).await;

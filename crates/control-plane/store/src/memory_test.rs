@@ -21,8 +21,7 @@ async fn supports_put_range_and_watch() {
 #[tokio::test]
 async fn rejections_surface_as_errors() {
     let store = MemoryStore::new();
-    let kind = Some(CommandKind::Compact(CompactRequest { revision: 9 }));
-    let compact = store.propose(Command { kind, ..Command::default() }).await;
+    let compact = store.propose(CommandKind::Compact(CompactRequest { revision: 9 }).into()).await;
     assert_eq!(compact, Err(StoreError::FutureRevision(1)));
     assert!(matches!(store.propose(Command::default()).await, Err(StoreError::Invalid(_))));
 }

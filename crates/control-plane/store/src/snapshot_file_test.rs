@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::io::Write as _;
+
 use super::*;
 use crate::backend::{Backend, Batch};
 use crate::memory::MemoryBackend;
@@ -9,11 +11,7 @@ fn image(records: &[(Keyspace, Bytes, Bytes)]) -> Vec<u8> {
     let ops = records.iter().map(|(s, k, v)| (*s, k.clone(), Some(v.clone()))).collect();
     backend.commit(Batch { ops }).unwrap();
     let mut bytes = Vec::new();
-    write_snapshot_file(&backend.view(), |chunk| {
-        bytes.extend_from_slice(&chunk);
-        true
-    })
-    .unwrap();
+    write_snapshot_file(&backend.view(), |chunk| bytes.write_all(&chunk).is_ok()).unwrap();
     bytes
 }
 

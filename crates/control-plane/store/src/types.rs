@@ -334,17 +334,21 @@ pub struct TxnRequest {
 }
 
 impl TxnRequest {
+    /// A transaction that runs `ops` unconditionally.
+    pub fn unconditional(ops: impl IntoIterator<Item = Op>) -> Self {
+        Self { success: ops.into_iter().map(RequestOp::from).collect(), ..Self::default() }
+    }
+
     /// A transaction with one unconditional put.
     pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-        Self { success: vec![Op::Put(put).into()], ..Self::default() }
+        Self::unconditional([Op::Put(put)])
     }
 
     /// A transaction with one unconditional deletion.
     #[must_use]
     pub fn delete(range: KeyRange) -> Self {
-        let delete = DeleteRangeRequest { range, prev_kv: false };
-        Self { success: vec![Op::DeleteRange(delete).into()], ..Self::default() }
+        Self::unconditional([Op::DeleteRange(DeleteRangeRequest { range, prev_kv: false })])
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
+
 use super::*;
-use crate::backend::Direction;
 use crate::command::{Command, CommandKind, CompactRequest};
 use crate::machine::{Entry, StateMachine, Sweep};
 use crate::memory::MemoryBackend;
-use crate::types::{DeleteRangeRequest, EventType, Op, PutRequest, Term, TxnRequest};
-use crate::{Backend, Batch, Keyspace, View};
+use crate::types::{EventType, Op, PutRequest, TxnRequest};
+use crate::{Backend, Batch};
 
 type Machine = StateMachine<MemoryBackend>;
 
@@ -16,12 +17,9 @@ fn machine(ring: usize) -> Machine {
     StateMachine::open(Arc::new(MemoryBackend::default()), ring).unwrap()
 }
 
-fn entry(term: Term, command: impl Into<Command>) -> Entry {
-    Entry { term, index: 0, command: Some(command.into()) }
-}
-
 fn apply(machine: &Machine, command: impl Into<Command>) -> Revision {
-    let result = machine.apply(&[entry(1, command)], Vec::new()).unwrap().remove(0);
+    let entry = Entry { term: 1, index: 0, command: Some(command.into()) };
+    let result = machine.apply(&[entry], Vec::new()).unwrap().remove(0);
     assert_eq!(result.rejection, None);
     result.revision
 }
@@ -30,10 +28,13 @@ fn put(machine: &Machine, key: &'static str) -> Revision {
     apply(machine, TxnRequest::put(key, "v"))
 }
 
+fn rewrite(machine: &Machine, key: &'static str, times: usize) -> Vec<Revision> {
+    (0..times).map(|_| put(machine, key)).collect()
+}
+
 fn put_many(machine: &Machine, prefix: &str, count: usize) -> Revision {
     let op = |n| PutRequest { key: format!("{prefix}{n:03}").into(), ..PutRequest::default() };
-    let success = (0..count).map(|n| Op::Put(op(n)).into()).collect();
-    apply(machine, TxnRequest { success, ..TxnRequest::default() })
+    apply(machine, TxnRequest::unconditional((0..count).map(op).map(Op::Put)))
 }
 
 fn delete(machine: &Machine, key: &'static str) -> Revision {
@@ -41,8 +42,7 @@ fn delete(machine: &Machine, key: &'static str) -> Revision {
 }
 
 fn compact(machine: &Machine, revision: Revision) {
-    let kind = Some(CommandKind::Compact(CompactRequest { revision }));
-    apply(machine, Command { kind, ..Command::default() });
+    apply(machine, CommandKind::Compact(CompactRequest { revision }));
     while machine.sweep().unwrap() != Sweep::Done {}
 }
 
@@ -125,10 +125,7 @@ fn ring_and_history_yield_same_events() {
 fn slow_watcher_resyncs_without_loss() {
     let machine = machine(4);
     let mut watcher = watch(&machine, KeyRange::all(), 0);
-    let mut expected = Vec::new();
-    for _ in 0..100 {
-        expected.push(put(&machine, "a"));
-    }
+    let expected = rewrite(&machine, "a", 100);
     assert_eq!(revisions(&drain(&mut watcher).unwrap()), expected);
 }
 
@@ -169,9 +166,7 @@ fn history_scan_without_matches_is_bounded() {
 fn watch_fails_on_compacted_history() {
     let machine = machine(2);
     let mut slow = watch(&machine, KeyRange::all(), 0);
-    for _ in 0..10 {
-        put(&machine, "a");
-    }
+    rewrite(&machine, "a", 10);
     compact(&machine, 8);
     assert_eq!(drain(&mut slow), Err(StoreError::Compacted(8)));
     let late =
@@ -222,9 +217,7 @@ fn future_watch_gets_no_earlier_events() {
 fn progress_is_never_ahead_of_events() {
     // Regression test for etcd #15220.
     let machine = machine(0);
-    for _ in 0..2000 {
-        put(&machine, "a");
-    }
+    rewrite(&machine, "a", 2000);
     let mut watcher = watch(&machine, KeyRange::all(), 2);
     let mut handed_out = 1;
     assert!(watcher.progress() <= handed_out);
@@ -242,11 +235,7 @@ async fn next_is_cancel_safe() {
     let mut expected = Vec::new();
     let mut seen = Vec::new();
     for _ in 0..20 {
-        {
-            let mut next = std::pin::pin!(watcher.next());
-            let poll = std::future::poll_fn(|cx| std::task::Poll::Ready(next.as_mut().poll(cx)));
-            assert!(poll.await.is_pending());
-        }
+        assert!(watcher.next().now_or_never().is_none());
         expected.push(put(&machine, "a"));
         seen.extend(revisions(&watcher.next().await.unwrap().events));
     }
@@ -285,15 +274,7 @@ fn older_snapshot_terminates_watchers() {
 }
 
 fn copy(from: &Machine, to: &Machine) {
-    let mut ops = Vec::new();
-    for space in Keyspace::ALL {
-        let view = to.backend().view();
-        view.scan(space, &[], None, Direction::Forward, &mut |key, _| {
-            ops.push((space, Bytes::copy_from_slice(key), None));
-            std::ops::ControlFlow::Continue(())
-        })
-        .unwrap();
-    }
+    let mut ops: Vec<_> = to.backend().dump().into_iter().map(|(s, k, _)| (s, k, None)).collect();
     ops.extend(from.backend().dump().into_iter().map(|(s, k, v)| (s, k, Some(v))));
     to.replace(|| to.backend().commit(Batch { ops })).unwrap();
 }
@@ -315,9 +296,7 @@ fn range_delete_arrives_in_one_batch() {
     let machine = machine(64);
     put_many(&machine, "k", 5);
     let mut watcher = watch(&machine, KeyRange::prefix("k"), 0);
-    let range = KeyRange::all();
-    let delete = Op::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
-    apply(&machine, TxnRequest { success: vec![delete.into()], ..TxnRequest::default() });
+    apply(&machine, TxnRequest::delete(KeyRange::all()));
     let batch = watcher.try_next().unwrap().unwrap();
     assert_eq!(batch.events.len(), 5);
     assert!(batch.events.iter().all(|event| event.kind == EventType::Delete));
@@ -333,9 +312,7 @@ fn watcher_skips_writes_outside_its_range() {
     put(&machine, "a1");
     assert_eq!(notifier.take().into_iter().collect::<Vec<_>>(), [7]);
     assert_eq!(drain(&mut watcher).unwrap().len(), 1);
-    for _ in 0..300 {
-        put(&machine, "b");
-    }
+    rewrite(&machine, "b", 300);
     // Compacting revisions that did not touch the range does not fail the watcher.
     compact(&machine, machine.revision());
     assert!(notifier.take().is_empty());

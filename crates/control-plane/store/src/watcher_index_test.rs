@@ -80,16 +80,12 @@ fn change_log_finds_next_changed_revision() {
     assert_eq!(changes.first(5), Some(5), "not known");
     assert_eq!(changes.first(11), None);
     assert!(changes.note(12, 12) && !changes.note(12, 12) && !changes.note(14, 12));
-    assert_eq!(
-        [11, 12, 13, 15].map(|next| changes.first(next)),
-        [Some(12), Some(12), Some(14), None]
-    );
+    let found = [11, 12, 13, 15].map(|next| changes.first(next));
+    assert_eq!(found, [Some(12), Some(12), Some(14), None]);
     changes.forget(20, 30);
     // Revisions 15 to 20 had no changes; 21 to 30 are unknown.
-    assert_eq!(
-        [14, 15, 20, 21, 30].map(|next| changes.first(next)),
-        [14, 21, 21, 21, 30].map(Some)
-    );
+    let found = [14, 15, 20, 21, 30].map(|next| changes.first(next));
+    assert_eq!(found, [14, 21, 21, 21, 30].map(Some));
     assert_eq!(changes.first(31), None);
     for revision in 31.. {
         changes.note(revision, revision);

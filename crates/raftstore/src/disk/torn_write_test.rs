@@ -53,7 +53,7 @@ fn truncates_record_with_zeroed_tail() {
 #[test]
 fn intact_wal_is_unchanged() {
     let directory = tempfile::tempdir().unwrap();
-    let (log, bytes) = written(directory.path(), &[700, 3_000, 40_000]);
+    let (_, bytes) = written(directory.path(), &[700, 3_000, 40_000]);
     assert_eq!(torn_at(&bytes), None);
     assert_eq!(reopened(directory.path(), 3), Ok(3));
     // Neither a final value of zeros nor zero padding after the last record is a torn write.
@@ -66,7 +66,6 @@ fn intact_wal_is_unchanged() {
     assert_eq!(torn_at(&bytes), None);
     assert_eq!(torn_at(&[]), None);
     assert_eq!(torn_at(&[0; 4096]), None);
-    drop(log);
 }
 
 #[test]

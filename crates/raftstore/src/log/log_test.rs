@@ -22,10 +22,7 @@ impl StoreBuilder<TypeConfig, LogStore, ReplicatedState, tempfile::TempDir> for 
     ) -> Result<(tempfile::TempDir, LogStore, ReplicatedState), openraft::StorageError<TypeConfig>>
     {
         let dir = tempfile::tempdir().unwrap();
-        let fatal = Fatal::new();
-        let (log, _) =
-            LogStore::open(&dir.path().join("log"), &cache(), Arc::default(), fatal.clone())
-                .unwrap();
+        let ((log, _), fatal) = (open(dir.path()), Fatal::new());
         let (state, snapshots) = (dir.path().join("state"), dir.path().join("snapshots"));
         let state = State::open(&state, &snapshots, &cache(), Arc::default(), fatal).unwrap();
         Ok((dir, log, ReplicatedState(state)))
@@ -46,6 +43,12 @@ fn open(dir: &Path) -> (LogStore, WriterThread) {
     LogStore::open(&dir.join("log"), &cache(), Arc::default(), Fatal::new()).unwrap()
 }
 
+fn fresh() -> (tempfile::TempDir, LogStore, WriterThread) {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, writer) = open(dir.path());
+    (dir, log, writer)
+}
+
 async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = Entry>) {
     let entries: Vec<_> = entries.into_iter().collect();
     let (done, durable) = TypeConfig::oneshot();
@@ -60,8 +63,7 @@ async fn indexes(log: &LogStore, start: u64, end: u64) -> Vec<u64> {
 
 #[tokio::test]
 async fn entries_readable_before_fsync_and_after_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, writer) = open(dir.path());
+    let (dir, mut log, writer) = fresh();
     log.append((0..10).map(|i| entry(1, i)), IOFlushed::noop()).await.unwrap();
     assert_eq!(indexes(&log, 0, 100).await, (0..10).collect::<Vec<_>>());
     let vote = Vote::new(3, 2);
@@ -78,8 +80,7 @@ async fn entries_readable_before_fsync_and_after_restart() {
 
 #[tokio::test]
 async fn truncation_survives_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, writer) = open(dir.path());
+    let (dir, mut log, writer) = fresh();
     append(&mut log, (0..10).map(|i| entry(1, i))).await;
     log.truncate_after(Some(log_id(1, 4))).await.unwrap();
     append(&mut log, (5..7).map(|i| entry(2, i))).await;
@@ -95,8 +96,7 @@ async fn truncation_survives_restart() {
 
 #[tokio::test]
 async fn purge_removes_entries_and_survives_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, writer) = open(dir.path());
+    let (dir, mut log, writer) = fresh();
     append(&mut log, (0..10).map(|i| entry(1, i))).await;
     log.purge(log_id(1, 3)).await.unwrap();
     assert_eq!(indexes(&log, 0, 100).await, (4..10).collect::<Vec<_>>());
@@ -114,8 +114,7 @@ async fn purge_removes_entries_and_survives_restart() {
 
 #[tokio::test]
 async fn entries_evicted_from_cache_stay_readable() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, _writer) = open(dir.path());
+    let (_dir, mut log, _writer) = fresh();
     let count = u64::try_from(TAIL_BYTES / 1000 + 2000).unwrap();
     for start in (0..count).step_by(500) {
         append(&mut log, (start..(start + 500).min(count)).map(|i| entry(1, i))).await;
@@ -140,16 +139,14 @@ async fn entries_evicted_from_cache_stay_readable() {
 
 #[tokio::test]
 async fn rejects_append_with_gap() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, _writer) = open(dir.path());
+    let (_dir, mut log, _writer) = fresh();
     append(&mut log, [entry(1, 0)]).await;
     assert!(log.append([entry(1, 2)], IOFlushed::noop()).await.is_err());
 }
 
 /// Simulates a crash by copying an open log with ten entries. Returns the copy and its WAL's path.
 async fn crashed_log() -> (tempfile::TempDir, PathBuf) {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, _writer) = open(dir.path());
+    let (dir, mut log, _writer) = fresh();
     log.save_vote(&Vote::new(1, 1)).await.unwrap();
     for index in 0..10 {
         append(&mut log, [entry(1, index)]).await;
@@ -201,8 +198,7 @@ fn close((log, writer): (LogStore, WriterThread)) {
 
 #[tokio::test]
 async fn vote_outlives_log_and_one_extent_copy() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, writer) = open(dir.path());
+    let (dir, mut log, writer) = fresh();
     log.save_vote(&Vote::new(7, 2)).await.unwrap();
     close((log, writer));
     std::fs::remove_dir_all(dir.path().join("log")).unwrap();
@@ -255,8 +251,7 @@ async fn failed_log_write_is_fatal() {
 /// log that openraft cannot replay.
 #[tokio::test]
 async fn restart_clamps_commit_index_to_log() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut log, writer) = open(dir.path());
+    let (dir, mut log, writer) = fresh();
     append(&mut log, (0..5).map(|i| entry(1, i))).await;
     log.save_committed(Some(log_id(1, 9))).await.unwrap();
     log.save_vote(&Vote::new(3, 2)).await.unwrap();

@@ -20,8 +20,7 @@ fn find_marker(path: &Path) -> Option<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn erase_removes_compacted_value_from_all_files() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, _) = Cluster::elected(|_| {}).await;
     cluster.put(leader, "k", MARKER).await.unwrap();
     cluster.equal_hashes().await;
     // The value is in the log's WAL; this also writes it to state files and a Raft snapshot.

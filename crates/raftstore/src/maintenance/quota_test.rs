@@ -6,19 +6,11 @@ use super::*;
 
 #[test]
 fn pressure_follows_usage_and_free_space() {
-    let of = |bytes, free| Pressure::of(bytes, 1000, free, 10);
-    assert_eq!(
-        [of(0, 99), of(799, 99), of(800, 99)],
-        [Pressure::Low, Pressure::Low, Pressure::None]
-    );
-    assert_eq!(
-        [of(899, 99), of(900, 99), of(999, 99)],
-        [Pressure::None, Pressure::Events, Pressure::Events]
-    );
-    assert_eq!(
-        [of(1000, 99), of(0, 9), of(0, 19)],
-        [Pressure::Full, Pressure::Full, Pressure::None]
-    );
+    let of = |(bytes, free)| Pressure::of(bytes, 1000, free, 10);
+    assert_eq!([(0, 99), (799, 99)].map(of), [Pressure::Low; 2]);
+    assert_eq!([(800, 99), (899, 99), (0, 19)].map(of), [Pressure::None; 3]);
+    assert_eq!([(900, 99), (999, 99)].map(of), [Pressure::Events; 2]);
+    assert_eq!([(1000, 99), (0, 9)].map(of), [Pressure::Full; 2]);
 }
 
 #[test]

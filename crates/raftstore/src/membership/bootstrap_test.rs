@@ -1,13 +1,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use super::JoinDecision::{DataLost, New, NoCluster, NotMember, Undecided};
 use super::*;
 use crate::raft::types::MemberInfo;
 
 fn answer(instances: &[(MemberId, u64)], voters: &[MemberId]) -> PeerState {
-    let instance = |(member, instance): &(MemberId, u64)| pb::Instance {
-        member: *member,
-        instance: *instance,
-    };
+    let instance = |&(member, instance): &(MemberId, u64)| pb::Instance { member, instance };
     PeerState {
         id: NO_MEMBER,
         instances: instances.iter().map(instance).collect(),
@@ -24,58 +22,46 @@ fn none() -> PeerState {
 
 #[test]
 fn bootstrap_requires_all_initial_members() {
-    assert_eq!(judge(1, 3, false, &[]), JoinDecision::Undecided);
-    assert_eq!(
-        judge(1, 3, false, &[none()]),
-        JoinDecision::Undecided,
-        "the third may have the data"
-    );
-    assert_eq!(judge(1, 3, false, &[none(), none()]), JoinDecision::NoCluster);
+    assert_eq!(judge(1, 3, false, &[]), Undecided);
+    assert_eq!(judge(1, 3, false, &[none()]), Undecided, "the third may have the data");
+    assert_eq!(judge(1, 3, false, &[none(), none()]), NoCluster);
     let last = Some(pb::LogId { term: 1, index: 9 });
     let crashed = PeerState::new(pb::StateReply { last, ..Default::default() });
-    assert_eq!(
-        judge(1, 3, false, &[none(), crashed]),
-        JoinDecision::Undecided,
-        "its log is not applied yet"
-    );
-    assert_eq!(judge(1, 1, false, &[]), JoinDecision::NoCluster);
-    assert_eq!(judge(1, 5, false, &[none()]), JoinDecision::Undecided);
+    assert_eq!(judge(1, 3, false, &[none(), crashed]), Undecided, "its log is not applied yet");
+    assert_eq!(judge(1, 1, false, &[]), NoCluster);
+    assert_eq!(judge(1, 5, false, &[none()]), Undecided);
 }
 
 #[test]
 fn joining_master_prevents_bootstrap() {
     let joins = || PeerState { knows_cluster: true, ..none() };
-    assert_eq!(judge(1, 3, false, &[joins()]), JoinDecision::Undecided);
-    assert_eq!(judge(1, 3, false, &[none(), joins()]), JoinDecision::Undecided);
-    assert_eq!(
-        judge(90, 3, true, &[none(), none()]),
-        JoinDecision::Undecided,
-        "it was told so itself"
-    );
+    assert_eq!(judge(1, 3, false, &[joins()]), Undecided);
+    assert_eq!(judge(1, 3, false, &[none(), joins()]), Undecided);
+    assert_eq!(judge(90, 3, true, &[none(), none()]), Undecided, "it was told so itself");
 }
 
 #[test]
 fn one_peer_suffices_to_detect_data_loss() {
     let knows = answer(&[(1, 1), (2, 2), (3, 3)], &[1, 2, 3]);
-    assert_eq!(judge(3, 3, false, &[knows]), JoinDecision::DataLost);
+    assert_eq!(judge(3, 3, false, &[knows]), DataLost);
 }
 
 #[test]
 fn lagging_peer_alone_cannot_admit_member() {
     // This peer has not applied member 3's registration, which the other two may have committed.
     let lags = || answer(&[(1, 1), (2, 2)], &[1, 2, 3]);
-    assert_eq!(judge(3, 3, false, &[lags()]), JoinDecision::Undecided);
-    assert_eq!(judge(3, 3, false, &[lags(), lags()]), JoinDecision::New);
+    assert_eq!(judge(3, 3, false, &[lags()]), Undecided);
+    assert_eq!(judge(3, 3, false, &[lags(), lags()]), New);
     let five = || answer(&[(1, 1)], &[1, 2, 3, 4, 5]);
-    assert_eq!(judge(3, 5, false, &[five(), five()]), JoinDecision::Undecided);
-    assert_eq!(judge(3, 5, false, &[five(), five(), five()]), JoinDecision::New);
+    assert_eq!(judge(3, 5, false, &[five(), five()]), Undecided);
+    assert_eq!(judge(3, 5, false, &[five(), five(), five()]), New);
 }
 
 #[test]
 fn unknown_master_is_not_member() {
     let others = || answer(&[(1, 1), (2, 2)], &[1, 2, 3]);
-    assert_eq!(judge(7, 4, false, &[others()]), JoinDecision::Undecided);
-    assert_eq!(judge(7, 4, false, &[others(), others()]), JoinDecision::NotMember);
+    assert_eq!(judge(7, 4, false, &[others()]), Undecided);
+    assert_eq!(judge(7, 4, false, &[others(), others()]), NotMember);
 }
 
 /// A state reply whose membership is given as (ID, name, peer URL).
@@ -87,11 +73,8 @@ fn list(index: u64, members: &[(MemberId, &str, &str)]) -> pb::StateReply {
         ..pb::Member::default()
     };
     let members = members.iter().map(member).collect();
-    pb::StateReply {
-        membership_index: index,
-        membership: Some(pb::Membership { members, ..pb::Membership::default() }),
-        ..pb::StateReply::default()
-    }
+    let membership = Some(pb::Membership { members, ..pb::Membership::default() });
+    pb::StateReply { membership_index: index, membership, ..pb::StateReply::default() }
 }
 
 #[test]

@@ -19,9 +19,7 @@ async fn unmigrated(version: u32) -> Cluster {
     for i in 0..3 {
         crate::restore(&file, &cluster.options(i), false).await.unwrap();
     }
-    for i in 0..2 {
-        cluster.restart(i).await;
-    }
+    cluster.restart_all(0..2).await;
     cluster
 }
 

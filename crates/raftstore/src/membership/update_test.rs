@@ -12,9 +12,7 @@ async fn update(cluster: &Cluster, via: usize, id: u64, url: &str) -> Result<Mem
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replication_follows_updated_peer_url() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let moved = cluster.other_than(leader);
+    let (mut cluster, leader, moved) = Cluster::elected(|_| {}).await;
     let third = 3 - leader - moved;
     let id = cluster.store(moved).id();
     cluster.put(moved, "before", "1").await.unwrap();

@@ -23,11 +23,8 @@ async fn only_masters_receive_beacons() {
     };
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}", port.local_addr().unwrap());
-    let grpc = listener::incoming(
-        quorate_host::Listener::Real(port),
-        gate("system:masters"),
-        BeaconSender::start().unwrap(),
-    );
+    let (port, beacons) = (quorate_host::Listener::Real(port), BeaconSender::start().unwrap());
+    let grpc = listener::incoming(port, gate("system:masters"), beacons);
     tokio::spawn(grpc.for_each(|_| async {}));
     first_beacon(&url, gate("system:masters")).await.unwrap();
     first_beacon(&url, gate("system:nodes")).await.unwrap_err();

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::options::PeerListen;
-use crate::tests::cluster_test::{Cluster, holds, until};
+use crate::tests::cluster_test::{Cluster, holds};
 
 /// Listening sockets by member name.
 type Ports = Arc<Mutex<HashMap<String, TcpListener>>>;
@@ -57,7 +57,7 @@ async fn busy_leader_is_not_replaced_early() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
     more_beacons(&cluster, leader, 1).await;
-    let runtime = cluster.nodes[leader].runtime.as_ref().unwrap();
+    let runtime = cluster.runtime(leader);
     let block = |_| {
         let (release, blocked) = std::sync::mpsc::channel::<()>();
         runtime.spawn(async move { blocked.recv() });
@@ -82,11 +82,7 @@ async fn restarted_leader_triggers_early_election() {
     more_beacons(&cluster, leader, 2).await;
     cluster.kill(leader);
     cluster.restart(leader).await;
-    let new = until("an election by the restarted leader's number", async || {
-        let (_, new) = cluster.leader().await;
-        (new > term).then_some(new)
-    })
-    .await;
+    let (_, new) = cluster.leader_after(term).await;
     assert!(
         cluster.alive().into_iter().any(|i| cluster.store(i).peers.ignores_lease(new)),
         "nobody has noticed, only the election timeout has"
@@ -102,16 +98,11 @@ async fn split_vote_is_retried_early() {
         Cluster::start(|options| options.election_timeout = Duration::from_secs(300)).await;
     let (leader, term) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
-    let followers: Vec<_> = cluster.alive().into_iter().filter(|i| *i != leader).collect();
-    for follower in &followers {
-        cluster.store(*follower).raft.trigger().elect(false).await.unwrap();
+    for follower in cluster.others(leader) {
+        cluster.store(follower).raft.trigger().elect(false).await.unwrap();
     }
     cluster.kill(leader);
-    let (new, _) = until("a leader after the election that failed", async || {
-        let (new, after) = cluster.leader().await;
-        (after > term).then_some((new, after))
-    })
-    .await;
+    let (new, _) = cluster.leader_after(term).await;
     assert_eq!(cluster.get(new, "k").await.as_deref(), Some("v"));
     cluster.stop().await;
 }

@@ -2,30 +2,25 @@
 
 use super::*;
 
-fn entry(commands: Vec<Bytes>) -> Entry {
-    Entry { log_id: log_id(3, 7), payload: Payload::Normal(Proposal::new(commands)) }
+/// The commands in the encoding of entry 7 of term 3.
+fn commands_of(entry: pb::Entry) -> Vec<Bytes> {
+    let decoded = decode_entry(entry.encode_to_vec().into()).unwrap();
+    assert_eq!(decoded.log_id, log_id(3, 7));
+    let Payload::Normal(proposal) = decoded.payload else { panic!("no commands") };
+    proposal.commands().unwrap()
 }
 
 #[test]
 fn entry_round_trips_all_commands() {
     let commands = vec![Bytes::from_static(b"one"), Bytes::new(), Bytes::from_static(b"three")];
-    let bytes = entry_to(&entry(commands.clone())).encode_to_vec();
-    let decoded = decode_entry(bytes.into()).unwrap();
-    assert_eq!(decoded.log_id, log_id(3, 7));
-    assert!(
-        matches!(decoded.payload, Payload::Normal(found) if found.commands().unwrap() == commands)
-    );
+    let payload = Payload::Normal(Proposal::new(commands.clone()));
+    assert_eq!(commands_of(entry_to(&Entry { log_id: log_id(3, 7), payload })), commands);
 }
 
 #[test]
 fn decodes_legacy_single_command_entry() {
-    let command = Bytes::from_static(b"one");
-    let payload = Some(pb::entry::Payload::Command(command.clone()));
-    let bytes = pb::Entry { term: 3, index: 7, payload }.encode_to_vec();
-    let decoded = decode_entry(bytes.into()).unwrap();
-    assert!(
-        matches!(decoded.payload, Payload::Normal(found) if found.commands().unwrap() == [command])
-    );
+    let payload = Some(pb::entry::Payload::Command(Bytes::from_static(b"one")));
+    assert_eq!(commands_of(pb::Entry { term: 3, index: 7, payload }), ["one"]);
 }
 
 #[test]

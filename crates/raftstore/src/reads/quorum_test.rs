@@ -43,8 +43,8 @@ async fn confirmation_requires_voter_in_leader_term() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_read_needs_one_live_follower() {
-    let mut cluster = Cluster::start(|o| o.request_timeout = Duration::from_secs(5)).await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, _) =
+        Cluster::elected(|o| o.request_timeout = Duration::from_secs(5)).await;
     cluster.put(leader, "k", "v").await.unwrap();
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     for follower in followers {

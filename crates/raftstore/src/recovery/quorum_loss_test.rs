@@ -28,8 +28,8 @@ async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor,
 /// Kills all members. The returned follower has the last write in its log but not marked as
 /// committed, since the commit index is saved only with the next write.
 async fn lose_all() -> (Cluster, usize) {
-    let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, _) =
+        Cluster::elected(|options| options.join = options.name == "m4").await;
     cluster.kill(cluster.other_than(leader));
     let survivor = cluster.other_than(leader);
     cluster.put(leader, "last", "acknowledged").await.unwrap();
@@ -57,8 +57,7 @@ async fn recovered_survivor_keeps_log_and_accepts_members() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovery_skips_past_lost_terms_and_revisions() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (survivor, _) = cluster.leader().await;
+    let (mut cluster, survivor, _) = Cluster::elected(|_| {}).await;
     cluster.put(survivor, "k", "kept").await.unwrap();
     cluster.shut_down(survivor).await;
     let (leader, term) = cluster.leader().await;
@@ -81,9 +80,7 @@ async fn returning_old_majority_is_fenced_off() {
     attempt(&cluster, survivor, false).await.unwrap();
     // Worst case: the lost members elect a leader before they can learn of the recovery.
     let lost: Vec<_> = (0..3).filter(|i| *i != survivor).collect();
-    for i in &lost {
-        cluster.restart(*i).await;
-    }
+    cluster.restart_all(lost.clone()).await;
     cluster.put(cluster.leader().await.0, "last", "of the lost").await.unwrap();
     cluster.restart(survivor).await;
     for i in lost {

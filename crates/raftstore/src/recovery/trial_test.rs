@@ -5,8 +5,7 @@ use crate::tests::cluster_test::Cluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trial_restore_verifies_hash_and_values() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     for (key, value) in [("secret", "old"), ("other", "x"), ("secret", "new")] {
         cluster.put(leader, key, value).await.unwrap();
     }

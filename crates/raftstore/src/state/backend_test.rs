@@ -14,9 +14,7 @@ fn open(dir: &Path) -> RocksBackend {
 }
 
 fn put(backend: &RocksBackend, space: Keyspace, key: &'static str, value: &'static str) {
-    let op =
-        (space, Bytes::from_static(key.as_bytes()), Some(Bytes::from_static(value.as_bytes())));
-    backend.commit(Batch { ops: vec![op] }).unwrap();
+    backend.commit(Batch { ops: vec![(space, key.into(), Some(value.into()))] }).unwrap();
 }
 
 fn get(backend: &RocksBackend, key: &str) -> Option<Bytes> {
@@ -138,9 +136,8 @@ async fn repeated_scans_trigger_tombstone_compaction() {
     backend.compact_files().unwrap();
     for value in [Some(Bytes::new()), None] {
         let op = |n| (Keyspace::Latest, Bytes::from(format!("queue/{n:06}")), value.clone());
-        backend
-            .commit(Batch { ops: (0..3 * TOMBSTONE_COMPACTION_TRIGGER).map(op).collect() })
-            .unwrap();
+        let ops = (0..3 * TOMBSTONE_COMPACTION_TRIGGER).map(op).collect();
+        backend.commit(Batch { ops }).unwrap();
     }
     let read =
         || passed_over(|| assert_eq!(keys(&backend.view(), "", None, Direction::Forward), "az"));
@@ -164,7 +161,7 @@ fn lease_key_lookup_scans_no_unrelated_tombstones() {
     for id in 1..=100 {
         apply(CommandKind::LeaseGrant(LeaseGrantRequest { id, ttl_seconds: 60 }).into());
         let put = PutRequest { key: format!("k{id}").into(), lease: id, ..PutRequest::default() };
-        apply(TxnRequest { success: vec![Op::Put(put).into()], ..TxnRequest::default() }.into());
+        apply(TxnRequest::unconditional([Op::Put(put)]).into());
     }
     (2..=100).for_each(|id| apply(CommandKind::LeaseRevoke(LeaseRevokeRequest { id }).into()));
     assert_eq!(passed_over(|| assert_eq!(machine.lease_keys(1).unwrap(), ["k1"])), 0);

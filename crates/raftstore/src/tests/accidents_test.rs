@@ -2,6 +2,7 @@
 //! bootstrapped only once.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -23,9 +24,8 @@ async fn stop(cluster: &mut Cluster, i: usize) {
 }
 
 pub(crate) fn copy(from: &Path, to: &Path) {
-    assert!(
-        std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success()
-    );
+    let status = std::process::Command::new("cp").arg("-a").args([from, to]).status();
+    assert!(status.unwrap().success());
 }
 
 pub(super) async fn write(cluster: &Cluster, i: usize, key: &str) {
@@ -33,7 +33,7 @@ pub(super) async fn write(cluster: &Cluster, i: usize, key: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bootstrap_records_version_and_incarnation() {
+async fn bootstrap_records_version_and_incarnation_in_private_directories() {
     let cluster = Cluster::start(|_| {}).await;
     let leader = cluster.store(cluster.leader().await.0);
     assert_eq!(leader.status().cluster_version, NEWEST_VERSION);
@@ -45,6 +45,10 @@ async fn bootstrap_records_version_and_incarnation() {
             (found == (NEWEST_VERSION, Some(incarnation), 2)).then_some(())
         })
         .await;
+    }
+    for kept in ["log", "state", "snapshots"] {
+        let mode = cluster.data_dir(0).join(kept).metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{kept} has the mode {mode:o}");
     }
     drop(leader);
     cluster.stop().await;
@@ -84,9 +88,7 @@ async fn bootstrapped_sole_master_refuses_empty_directory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_catches_up_after_disk_rollback() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let follower = cluster.other_than(leader);
+    let (mut cluster, leader, follower) = Cluster::elected(|_| {}).await;
     let (dir, backup) = (cluster.data_dir(follower), cluster.dir.path().join("backup"));
     write(&cluster, follower, "before").await;
     stop(&mut cluster, follower).await;
@@ -124,11 +126,9 @@ async fn transfer_to_dead_voter_is_refused_or_aborted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_member_with_longest_log_replicates_it() {
-    let mut cluster =
-        Cluster::start(|options| options.election_timeout = Duration::from_secs(1)).await;
-    let (leader, _) = cluster.leader().await;
-    let lagging = cluster.other_than(leader);
-    let corrupt = (0..3).find(|i| ![leader, lagging].contains(i)).unwrap();
+    let (mut cluster, leader, lagging) =
+        Cluster::elected(|options| options.election_timeout = Duration::from_secs(1)).await;
+    let corrupt = cluster.others(leader)[1];
     write(&cluster, lagging, "before").await;
     let alarm = Alarm { member: cluster.store(corrupt).id(), kind: AlarmKind::Corrupt.into() };
     cluster.store(leader).set_alarm(alarm, true).await.unwrap();
@@ -176,9 +176,8 @@ async fn rebuild_uses_recorded_peers_and_drops_stale_tail() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_transfer_defers_log_purge() {
-    let cluster =
-        Cluster::start(|options| (options.snapshot_every, options.log_keep) = (20, 4)).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) =
+        Cluster::elected(|options| (options.snapshot_every, options.log_keep) = (20, 4)).await;
     cluster.store(leader).peers.transfers.fetch_add(1, Relaxed);
     for n in 0..60 {
         write(&cluster, leader, &format!("k{n}")).await;
@@ -195,11 +194,9 @@ async fn snapshot_transfer_defers_log_purge() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_member_stays_offline_unless_needed() {
-    let mut cluster = Cluster::start(|options| {
-        // No disk has this much free.
-        options.disk_reserve = if options.name == "m3" { 1 << 60 } else { 0 };
-    })
-    .await;
+    // No disk has this much free.
+    let mut cluster =
+        Cluster::start(|it| it.disk_reserve = if it.name == "m3" { 1 << 60 } else { 0 }).await;
     tokio::time::timeout(TIMEOUT, cluster.store(2).should_restart()).await.unwrap();
     stop(&mut cluster, 2).await;
     write(&cluster, 0, "k").await;

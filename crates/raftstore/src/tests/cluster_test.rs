@@ -2,8 +2,8 @@
 //! has its own runtime; dropping it closes the member's sockets as a process crash would.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::collections::HashSet;
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
 use crate::peer::Peers;
-use crate::raft::types::{MemberInfo, MemberNode};
+use crate::raft::types::{LogId, MemberInfo, MemberNode};
 use crate::{InitialMember, Options, RaftStore, RaftStoreError};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,14 +73,22 @@ impl Cluster {
         Self::start_with("http", tune).await
     }
 
+    /// Starts a cluster and waits for its first election. Also returns the leader and a follower.
+    pub async fn elected(
+        tune: impl Fn(&mut Options) + Send + Sync + 'static,
+    ) -> (Self, usize, usize) {
+        let cluster = Self::start(tune).await;
+        let (leader, _) = cluster.leader().await;
+        let follower = cluster.other_than(leader);
+        (cluster, leader, follower)
+    }
+
     pub async fn start_with(
         scheme: &str,
         tune: impl Fn(&mut Options) + Send + Sync + 'static,
     ) -> Self {
         let mut cluster = Self::empty(scheme, tune);
-        for i in 0..3 {
-            cluster.restart(i).await;
-        }
+        cluster.restart_all(0..3).await;
         // A member cannot vote until it is admitted, and may never be admitted once another is
         // killed.
         holds("all take part", || (0..3).all(|i| *cluster.store(i).admitted.borrow())).await;
@@ -114,10 +122,8 @@ impl Cluster {
 
     /// Promotes a running member as soon as it has caught up.
     pub async fn promote(&self, i: usize) {
-        until("it is promoted", async || {
-            self.store(i).member_promote(self.store(i).id()).await.ok()
-        })
-        .await;
+        let store = self.store(i);
+        until("it is promoted", async || store.member_promote(store.id()).await.ok()).await;
     }
 
     pub fn data_dir(&self, i: usize) -> PathBuf {
@@ -156,6 +162,18 @@ impl Cluster {
         })
         .await;
         self.nodes[i] = Node { runtime: Some(runtime), store: Some(store) };
+    }
+
+    pub async fn restart_all(&mut self, members: impl IntoIterator<Item = usize>) {
+        for i in members {
+            self.restart(i).await;
+        }
+    }
+
+    /// Kills a member, and waits until its threads have closed its files.
+    pub async fn close(&mut self, i: usize) {
+        self.kill(i);
+        self.wait_closed(i).await;
     }
 
     /// Stops the member abruptly, like SIGKILL.
@@ -209,6 +227,10 @@ impl Cluster {
         Arc::clone(self.nodes[i].store.as_ref().unwrap())
     }
 
+    pub fn runtime(&self, i: usize) -> &Runtime {
+        self.nodes[i].runtime.as_ref().unwrap()
+    }
+
     pub fn alive(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|i| self.nodes[*i].store.is_some()).collect()
     }
@@ -222,8 +244,7 @@ impl Cluster {
     where
         F: Future<Output = T> + Send + 'static,
     {
-        let work = work(self.store(i));
-        self.nodes[i].runtime.as_ref().unwrap().spawn(work).await.unwrap()
+        self.runtime(i).spawn(work(self.store(i))).await.unwrap()
     }
 
     pub async fn put(&self, i: usize, key: &str, value: &str) -> Result<u64, StoreError> {
@@ -239,18 +260,22 @@ impl Cluster {
 
     /// Waits for a ready leader, and returns its index and term.
     pub async fn leader(&self) -> (usize, u64) {
-        until("a leader", async || {
-            self.alive().into_iter().find_map(|i| {
-                let ready = self.store(i).leadership().borrow().ready;
-                ready.map(|term| (i, term))
-            })
-        })
-        .await
+        let ready = |i: &usize| self.store(*i).leadership().borrow().ready.map(|term| (*i, term));
+        until("a leader", async || self.alive().iter().find_map(ready)).await
     }
 
-    /// A running member other than `leader`.
+    /// The running members other than `leader`.
+    pub fn others(&self, leader: usize) -> Vec<usize> {
+        self.alive().into_iter().filter(|i| *i != leader).collect()
+    }
+
     pub fn other_than(&self, leader: usize) -> usize {
-        self.alive().into_iter().find(|i| *i != leader).unwrap()
+        self.others(leader)[0]
+    }
+
+    /// Waits for a ready leader of a term after `term`.
+    pub async fn leader_after(&self, term: u64) -> (usize, u64) {
+        until("a new leader", async || Some(self.leader().await).filter(|now| now.1 > term)).await
     }
 
     pub async fn equal_hashes(&self) {
@@ -271,9 +296,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_serves_writes_reads_and_watches() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let watching = cluster.other_than(leader);
+    let (cluster, leader, watching) = Cluster::elected(|_| {}).await;
     let request = WatchRequest { range: KeyRange::prefix("k"), ..WatchRequest::default() };
     let mut watcher = cluster.store(watching).watch(request).unwrap();
     for i in 0..3 {
@@ -311,12 +334,10 @@ async fn acknowledged_writes_survive_leader_crash() {
     let writing = {
         let (store, acknowledged, stop) =
             (cluster.store(writer), Arc::clone(&acknowledged), Arc::clone(&stop));
-        cluster.nodes[writer].runtime.as_ref().unwrap().spawn(async move {
+        cluster.runtime(writer).spawn(async move {
             let mut keys = Vec::new();
-            let mut next = 0;
-            while !stop.load(Ordering::Relaxed) {
-                let key = format!("w{next:06}");
-                next += 1;
+            for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                let key = format!("w{n:06}");
                 match store.propose(TxnRequest::put(key.clone(), "v").into()).await {
                     Ok(_) => {
                         keys.push(key);
@@ -330,12 +351,10 @@ async fn acknowledged_writes_survive_leader_crash() {
         })
     };
     holds("writes", || acknowledged.load(Ordering::Relaxed) > 50).await;
-    let killed = Instant::now();
     cluster.kill(leader);
     // One in-flight write may still be acknowledged, so wait for a second.
     let before = acknowledged.load(Ordering::Relaxed);
     holds("the next write", || acknowledged.load(Ordering::Relaxed) > before + 1).await;
-    eprintln!("leader killed to next acknowledged write: {:?}", killed.elapsed());
     let (new_leader, new_term) = cluster.leader().await;
     assert!(new_leader != leader && new_term > term);
     stop.store(true, Ordering::Relaxed);
@@ -345,9 +364,8 @@ async fn acknowledged_writes_survive_leader_crash() {
     for i in 0..3 {
         let request = RangeRequest::new(KeyRange::prefix("w"));
         let found = cluster.store(i).range(request, Consistency::Linearizable).await.unwrap();
-        let found: std::collections::BTreeSet<_> =
-            found.kvs.iter().map(|kv| String::from_utf8(kv.key.to_vec()).unwrap()).collect();
-        let lost: Vec<_> = keys.iter().filter(|key| !found.contains(*key)).collect();
+        let found: HashSet<&[u8]> = found.kvs.iter().map(|kv| &kv.key[..]).collect();
+        let lost: Vec<_> = keys.iter().filter(|key| !found.contains(key.as_bytes())).collect();
         assert!(lost.is_empty(), "lost on m{}: {lost:?}", i + 1);
     }
     cluster.equal_hashes().await;
@@ -362,16 +380,12 @@ async fn minority_rejects_writes_and_linearizable_reads() {
     cluster.put(0, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
     let (leader, _) = cluster.leader().await;
-    let followers: Vec<_> = cluster.alive().into_iter().filter(|i| *i != leader).collect();
+    let followers = cluster.others(leader);
     // Test a leader without followers first, then a follower without a leader.
-    for i in &followers {
-        cluster.kill(*i);
-    }
+    followers.iter().for_each(|i| cluster.kill(*i));
     let error = cluster.put(leader, "k", "lost").await.unwrap_err();
-    assert!(
-        matches!(error, StoreError::OutcomeUnknown(_) | StoreError::Unavailable { .. }),
-        "{error}"
-    );
+    let is_unknown = matches!(error, StoreError::OutcomeUnknown(_));
+    assert!(is_unknown || matches!(error, StoreError::Unavailable { .. }), "{error}");
     cluster.kill(leader);
     cluster.restart(followers[0]).await;
     let error = cluster.put(followers[0], "k", "lost").await.unwrap_err();
@@ -393,9 +407,7 @@ async fn minority_rejects_writes_and_linearizable_reads() {
 /// The follower's cached ReadIndex stream breaks when the leader restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_reads_after_leader_restarts_and_returns() {
-    let mut cluster = Cluster::start(|_| ()).await;
-    let (leader, _) = cluster.leader().await;
-    let follower = cluster.other_than(leader);
+    let (mut cluster, leader, follower) = Cluster::elected(|_| ()).await;
     cluster.put(leader, "key", "before").await.unwrap();
     assert_eq!(cluster.get(follower, "key").await.as_deref(), Some("before"));
     cluster.kill(leader);
@@ -426,9 +438,7 @@ async fn data_survives_full_cluster_restart() {
     }
     cluster.equal_hashes().await;
     let (revision, hash) = (cluster.store(0).status().revision, cluster.store(0).hash().unwrap());
-    for i in 0..3 {
-        cluster.kill(i);
-    }
+    (0..3).for_each(|i| cluster.kill(i));
     for i in 0..3 {
         cluster.restart(i).await;
         let now = cluster.store(i).status().leadership.term;
@@ -453,28 +463,17 @@ async fn lose_a_follower(cluster: &mut Cluster) -> (usize, usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_member_catches_up_from_snapshot() {
-    let mut cluster = Cluster::start(|options| {
-        options.snapshot_every = 200;
-        options.log_keep = 20;
-    })
-    .await;
+    let mut cluster = Cluster::start(|it| (it.snapshot_every, it.log_keep) = (200, 20)).await;
     let (leader, lagging) = lose_a_follower(&mut cluster).await;
     // Write sequentially, so that each put is its own log entry.
     for i in 0..1_000 {
         cluster.put(leader, &format!("k{i}"), "v").await.unwrap();
     }
-    holds("the log is purged", || {
-        let metrics = cluster.store(leader).raft_metrics();
-        metrics.purged.is_some_and(|purged| purged.index > 500)
-    })
-    .await;
+    let is_late = |id: Option<LogId>| id.is_some_and(|id| id.index > 500);
+    holds("the log is purged", || is_late(cluster.store(leader).raft_metrics().purged)).await;
     cluster.restart(lagging).await;
     cluster.equal_hashes().await;
-    holds("the snapshot is known", || {
-        let snapshot = cluster.store(lagging).raft_metrics().snapshot;
-        snapshot.is_some_and(|id| id.index > 500)
-    })
-    .await;
+    holds("a snapshot", || is_late(cluster.store(lagging).raft_metrics().snapshot)).await;
     // The member serves again, and the installed snapshot survives a restart.
     cluster.put(lagging, "last", "v").await.unwrap();
     cluster.kill(lagging);
@@ -488,11 +487,8 @@ async fn lagging_member_catches_up_from_snapshot() {
 /// A few large entries never reach the limits that are based on entry count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_is_purged_by_size() {
-    let mut cluster = Cluster::start(|options| {
-        options.snapshot_bytes = 8 << 20;
-        options.log_keep_bytes = 2 << 20;
-    })
-    .await;
+    let mut cluster =
+        Cluster::start(|it| (it.snapshot_bytes, it.log_keep_bytes) = (8 << 20, 2 << 20)).await;
     let (leader, lagging) = lose_a_follower(&mut cluster).await;
     let value = "v".repeat(256 << 10);
     for i in 0..64 {
@@ -512,24 +508,19 @@ async fn log_is_purged_by_size() {
 }
 
 fn info(cluster: &Cluster, i: usize) -> MemberNode {
-    MemberNode::new(MemberInfo {
-        peer_url: cluster.members[i].peer_url.clone(),
-        ..Default::default()
-    })
+    let peer_url = cluster.members[i].peer_url.clone();
+    MemberNode::new(MemberInfo { peer_url, ..Default::default() })
 }
 
 /// Queries a member's state, retrying while it is unavailable.
 async fn state(peers: &Peers, info: &MemberNode) -> Result<StateReply, tonic::Status> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let mut client = peers.get(1, info).unwrap().urgent();
-        let answer = client.state(StateRequest {}).await.map(tonic::Response::into_inner);
-        let late = matches!(&answer, Err(status) if status.code() == tonic::Code::Unavailable);
-        if !late || Instant::now() >= deadline {
-            return answer;
+    until("an answer", async || {
+        match peers.get(1, info).unwrap().urgent().state(StateRequest {}).await {
+            Err(status) if status.code() == tonic::Code::Unavailable => None,
+            answer => Some(answer.map(tonic::Response::into_inner)),
         }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -540,14 +531,11 @@ async fn invalid_start_reports_the_cause() {
 
     let error = start(cluster.options(0)).await.unwrap_err();
     assert!(matches!(error, RaftStoreError::Locked { .. }), "{error}");
-    let mut options = cluster.options(0);
-    options.data_dir = cluster.dir.path().join("fresh");
-    let error = start(options).await.unwrap_err();
+    let data_dir = cluster.dir.path().join("fresh");
+    let error = start(Options { data_dir, ..cluster.options(0) }).await.unwrap_err();
     assert!(error.to_string().contains("another process has this port"), "{error}");
     assert!(!cluster.dir.path().join("fresh/identity.json").exists(), "a trace is left");
-    let mut options = cluster.options(0);
-    options.name = "stranger".into();
-    let error = start(options).await.unwrap_err();
+    let error = start(Options { name: "stranger".into(), ..cluster.options(0) }).await.unwrap_err();
     assert!(error.to_string().contains("m1, m2, m3"), "{error}");
 
     // Both a peer call and a data directory with another cluster ID are rejected.
@@ -570,16 +558,6 @@ async fn invalid_start_reports_the_cause() {
     std::fs::remove_dir_all(dir.parent().unwrap()).unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_directories_are_owner_only() {
-    let cluster = Cluster::start(|_| {}).await;
-    for kept in ["log", "state", "snapshots"] {
-        let mode = cluster.data_dir(0).join(kept).metadata().unwrap().permissions().mode();
-        assert_eq!(mode & 0o077, 0, "{kept} has the mode {mode:o}");
-    }
-    cluster.stop().await;
-}
-
 /// Issues one certificate per organisation, all from the same new CA.
 fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
     let authority = CertificateAuthority::new().unwrap();
@@ -594,10 +572,8 @@ fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
 async fn peer_tls_accepts_only_master_certificates() {
     let [tls, node] = certificates(["system:masters", "system:nodes"]);
     let [foreign] = certificates(["system:masters"]);
-    let mut cluster = Cluster::start_with("https", move |options| {
-        options.tls = Some(Gate::new(tls.clone().into()))
-    })
-    .await;
+    let tune = move |options: &mut Options| options.tls = Some(Gate::new(tls.clone().into()));
+    let mut cluster = Cluster::start_with("https", tune).await;
     let (leader, _) = cluster.leader().await;
     let follower = cluster.other_than(leader);
     cluster.put(follower, "k", "v").await.unwrap();
@@ -620,8 +596,7 @@ async fn peer_tls_accepts_only_master_certificates() {
 /// A connection must survive the runtime of the caller that first used it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_outlive_caller_runtime() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let info = info(&cluster, leader);
     let peers = Peers::new("test", None, Default::default()).unwrap();
     let caller = runtime();

@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::ops::ControlFlow;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -65,31 +65,27 @@ async fn open(directory: &Path) -> Arc<RaftStore> {
     RaftStore::start(options, CancellationToken::new()).await.unwrap()
 }
 
-/// Runs `test` from this file in a child process. Returns its stdout and the signal that killed it.
-fn child(test: &str, directory: &Path, place: &str, visit: u64) -> (String, Option<i32>) {
-    let child = Command::new(std::env::current_exe().unwrap())
+/// Runs `test` from this file in a child process, until it is killed at the failpoint `place`.
+/// Returns its data directory and its stdout.
+fn crash(test: &str, place: &str, visit: u64) -> (tempfile::TempDir, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &format!("tests::crash_test::{test}"), "--ignored", "--nocapture"])
-        .env(DIRECTORY, directory)
+        .env(DIRECTORY, directory.path())
         .env(DIE_AT, format!("{place}:{visit}"))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
+        .output()
         .unwrap();
-    let output = child.wait_with_output().unwrap();
-    (String::from_utf8(output.stdout).unwrap(), output.status.signal())
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.signal(), Some(9), "{place}:{visit} was not reached: {stderr}");
+    (directory, String::from_utf8(output.stdout).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_crash_at_any_failpoint() {
     for (place, visit) in PLACES {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().to_owned();
-        let run = tokio::task::spawn_blocking(move || child("writing_child", &path, place, *visit));
-        let (printed, signal) = run.await.unwrap();
+        let (dir, printed) = crash("writing_child", place, *visit);
         let acknowledged: Vec<_> =
             printed.lines().filter_map(|line| line.strip_prefix("ack ")).collect();
-        let rest: String = printed.lines().filter(|line| !line.starts_with("ack ")).collect();
-        assert_eq!(signal, Some(9), "{place}:{visit} was not reached: {rest}");
         let store = open(dir.path()).await;
         let request = RangeRequest::new(KeyRange::prefix("k"));
         let found = store.range(request, Consistency::Linearizable).await.unwrap();
@@ -99,10 +95,8 @@ async fn acknowledged_writes_survive_crash_at_any_failpoint() {
         // At most one unacknowledged write, which was in flight, may have been stored.
         assert!(found.kvs.len() <= acknowledged.len() + 1, "{place}:{visit}");
         assert_eq!(found.revision, found.kvs.len() as u64 + 1, "{place}:{visit}: a write twice");
-        assert!(
-            quorate_store::scrub(&store.state.backend.view(), &mut drop).unwrap(),
-            "{place}:{visit}"
-        );
+        let is_intact = quorate_store::scrub(&store.state.backend.view(), &mut drop).unwrap();
+        assert!(is_intact, "{place}:{visit}");
         assert_eq!(store.status().warnings.first(), None, "{place}:{visit}: a crash is no damage");
         store.txn(TxnRequest::put("after", "v")).await.unwrap();
         store.shutdown().await;
@@ -139,10 +133,8 @@ fn snapshot_install_is_atomic_under_sigkill() {
         ("state-install-before-flip", b"old"),
         ("state-install-after-flip", b"new"),
     ] {
-        let dir = tempfile::tempdir().unwrap();
         // Crash in the second installation; the first one installs the old content.
-        let (printed, signal) = child("installing_child", dir.path(), place, 1);
-        assert_eq!(signal, Some(9), "{place} was not reached: {printed}");
+        let (dir, _) = crash("installing_child", place, 1);
         let backend = RocksBackend::open(dir.path(), &Cache::new_lru_cache(1 << 20)).unwrap();
         let view = backend.view();
         for n in 0..1000_u32 {
@@ -172,9 +164,7 @@ async fn startup_snapshots_state_ahead_of_log() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     store.txn(TxnRequest::put("k", "v")).await.unwrap();
-    let state = Arc::clone(&store.state);
-    let build = move || state.snapshots.build(&state.backend).map(drop);
-    tokio::task::spawn_blocking(build).await.unwrap().unwrap();
+    store.state.snapshots.build(&store.state.backend).unwrap();
     for _ in 0..20 {
         store.txn(TxnRequest::put("k", "v")).await.unwrap();
     }
@@ -209,9 +199,8 @@ async fn concurrent_snapshot_builds_keep_only_one() {
         tokio::task::spawn_blocking(move || state.snapshots.build(&state.backend).unwrap().0)
     });
     for built in futures::future::join_all(builds).await {
-        assert!(
-            built.unwrap().last_log_id <= store.state.snapshots.current().unwrap().0.last_log_id
-        );
+        let (current, _) = store.state.snapshots.current().unwrap();
+        assert!(built.unwrap().last_log_id <= current.last_log_id);
     }
     store.shutdown().await;
     let kept = std::fs::read_dir(dir.path().join("snapshots")).unwrap().count();
@@ -227,11 +216,7 @@ const KEYS: u64 = 100;
 async fn mvcc_gc_resumes_safely_after_crash() {
     // The later crashes follow snapshots, which flush a partly finished garbage collection to disk.
     for visit in [0, 7, 30, 45] {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().to_owned();
-        let run = move || child("compacting_child", &path, "sweep-after-step", visit);
-        let (printed, signal) = tokio::task::spawn_blocking(run).await.unwrap();
-        assert_eq!(signal, Some(9), "step {visit} was not reached: {printed}");
+        let (dir, printed) = crash("compacting_child", "sweep-after-step", visit);
         let last = printed.lines().rev().find_map(|line| line.strip_prefix("compacted "));
         let store = open(dir.path()).await;
         let newest = store.read_revision().await.unwrap();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use quorate_store::{Consistency, RangeRequest, Store, StoreError, StoreWarning};
 
+use crate::log::StoredLog;
 use crate::tests::accidents_test::{copy, write};
 use crate::tests::cluster_test::{Cluster, holds, until};
 use crate::tests::standby_test;
@@ -28,12 +29,6 @@ impl Cluster {
         self.close(i).await;
         fs::remove_dir_all(&dir).unwrap();
         fs::rename(saved, dir).unwrap();
-    }
-
-    /// Kills a member, and waits until its threads have closed its files.
-    async fn close(&mut self, i: usize) {
-        self.kill(i);
-        self.wait_closed(i).await;
     }
 
     /// Restarts the members that ask for it, as a master does, until `check` holds.
@@ -75,8 +70,7 @@ impl Cluster {
                 let (store, first) = (self.store(*i), self.store(self.alive()[0]));
                 // Unlike a read of the directory, this changes only once both files are written.
                 let identity = store.identity.lock().clone();
-                let stored =
-                    crate::log::StoredLog::verify(&self.data_dir(*i).join("log"), &mut drop);
+                let stored = StoredLog::verify(&self.data_dir(*i).join("log"), &mut drop);
                 store.state.machine.instances().unwrap().len() == identity.peers.len() + 1
                     && identity.incarnation.is_some()
                     && store.state.position().0 == first.log.last()
@@ -157,8 +151,7 @@ async fn short_log_waits_for_the_other_copy() {
     let check = async |damage: fn(&Path)| {
         let mut cluster = with_lagging_member().await;
         damage(&cluster.data_dir(1));
-        cluster.restart(1).await;
-        cluster.restart(2).await;
+        cluster.restart_all([1, 2]).await;
         cluster.reports(1, "waiting for m1:").await;
         assert_no_leader(&cluster).await;
         cluster.restart(0).await;
@@ -175,8 +168,7 @@ async fn one_complete_peer_repairs_a_log() {
     let mut cluster = with_lagging_member().await;
     flip_length(&cluster.data_dir(1));
     let damaged = fs::read(wal(&cluster.data_dir(1))).unwrap();
-    cluster.restart(1).await;
-    cluster.restart(0).await;
+    cluster.restart_all([1, 0]).await;
     cluster.repaired(1, 1).await;
     assert_eq!(cluster.get(1, "acked").await.as_deref(), Some("v"));
     assert_eq!(fs::read(wal(&cluster.data_dir(1).join("damaged/1"))).unwrap(), damaged);
@@ -189,8 +181,7 @@ async fn one_complete_peer_repairs_a_log() {
 async fn state_repair_keeps_the_only_log() {
     let mut cluster = with_lagging_member().await;
     fs::remove_file(cluster.data_dir(1).join("state/CURRENT")).unwrap();
-    cluster.restart(1).await;
-    cluster.restart(2).await;
+    cluster.restart_all([1, 2]).await;
     cluster.repaired(1, 1).await;
     assert_eq!(cluster.get(2, "acked").await.as_deref(), Some("v"));
     cluster.stop().await;
@@ -201,9 +192,7 @@ async fn damaged_majority_stops_and_names_backup() {
     let mut cluster = with_lagging_member().await;
     (0..2).for_each(|i| flip_length(&cluster.data_dir(i)));
     let damaged = fs::read(wal(&cluster.data_dir(0))).unwrap();
-    for i in 0..3 {
-        cluster.restart(i).await;
-    }
+    cluster.restart_all(0..3).await;
     cluster.reports(0, "no master has an intact copy").await;
     cluster.reports(0, "restore the backup /backups/newest").await;
     assert_no_leader(&cluster).await;
@@ -224,9 +213,7 @@ async fn torn_tails_on_all_members_recover() {
         cluster.crash(i).await;
         tear(&cluster.data_dir(i));
     }
-    for i in 0..3 {
-        cluster.restart(i).await;
-    }
+    cluster.restart_all(0..3).await;
     cluster.repaired(0, 0).await;
     assert_eq!(cluster.get(0, "acked").await.as_deref(), Some("v"));
     assert!((0..3).all(|i| !cluster.data_dir(i).join("damaged").exists()));
@@ -333,8 +320,7 @@ async fn witness_keeps_rolled_back_member_from_electing() {
         }
     };
     let others = async {
-        cluster.restart(1).await;
-        cluster.restart(2).await;
+        cluster.restart_all([1, 2]).await;
         assert_no_leader(&cluster).await;
     };
     tokio::select! { () = mute => {}, () = others => {} }
@@ -347,8 +333,7 @@ async fn witness_keeps_rolled_back_member_from_electing() {
 async fn contradicted_member_stops_and_keeps_its_copy() {
     let mut cluster = with_lagging_member().await;
     roll_back(&cluster);
-    cluster.restart(1).await;
-    cluster.restart(2).await;
+    cluster.restart_all([1, 2]).await;
     write(&cluster, 2, "later").await;
     cluster.restart(0).await;
     cluster.reports(0, "the other masters have lost writes").await;
@@ -421,9 +406,7 @@ async fn rolled_back_voters_name_the_standby_and_rebuild_from_it() {
         cluster.crash(i).await;
         copy(&cluster.data_dir(i), &older(&cluster, i));
     }
-    for i in 0..3 {
-        cluster.restart(i).await;
-    }
+    cluster.restart_all(0..3).await;
     write(&cluster, 0, "acked").await;
     cluster.settled().await;
     for i in 0..3 {
@@ -431,9 +414,7 @@ async fn rolled_back_voters_name_the_standby_and_rebuild_from_it() {
         fs::remove_dir_all(cluster.data_dir(i)).unwrap();
         fs::rename(older(&cluster, i), cluster.data_dir(i)).unwrap();
     }
-    for i in 0..3 {
-        cluster.restart(i).await;
-    }
+    cluster.restart_all(0..3).await;
     let withheld = |cluster: &Cluster, i: usize| {
         let mut warnings = cluster.store(i).status().warnings.into_iter();
         warnings.find(|(kind, _)| *kind == StoreWarning::VoteWithheld).map(|(_, text)| text)

@@ -6,21 +6,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_store::{
-    AlarmKind, Backend as _, Batch, Consistency, Keyspace, RangeRequest, Store, StoreError,
-    View as _,
+    Backend as _, Batch, Consistency, Keyspace, RangeRequest, Store, StoreError, View as _,
 };
 use rocksdb::Cache;
 
+use crate::recovery::repair::alarm::corrupt_alarm;
 use crate::state::RocksBackend;
 use crate::tests::cluster_test::{Cluster, holds, until};
 
 /// Corrupts a value directly in a stopped member's database.
 async fn tamper(cluster: &Cluster, i: usize, key: &str) {
     let path = cluster.data_dir(i).join("state");
-    let backend = until("the database is free", async || {
-        RocksBackend::open(&path, &Cache::new_lru_cache(1 << 20)).ok()
-    })
-    .await;
+    let cache = Cache::new_lru_cache(1 << 20);
+    let backend = until("a free database", async || RocksBackend::open(&path, &cache).ok()).await;
     let record = backend.view().get(Keyspace::Latest, key.as_bytes()).unwrap().unwrap();
     let mut changed = record.to_vec();
     *changed.last_mut().unwrap() ^= 1;
@@ -30,30 +28,23 @@ async fn tamper(cluster: &Cluster, i: usize, key: &str) {
 }
 
 async fn is_corrupt(cluster: &Cluster, i: usize) {
-    let id = cluster.store(i).id();
-    holds("the alarm is raised", || {
-        let alarms = cluster.store(i).status().alarms;
-        let ours =
-            |alarm: &quorate_store::Alarm| alarm.member == id && alarm.kind() == AlarmKind::Corrupt;
-        alarms.iter().any(ours)
-    })
-    .await;
+    let store = cluster.store(i);
+    holds("the alarm is raised", || store.status().alarms.contains(&corrupt_alarm(store.id())))
+        .await;
     until("it serves nobody", async || {
-        let read = cluster.store(i).range(RangeRequest::key("k"), Consistency::Serializable).await;
+        let read = store.range(RangeRequest::key("k"), Consistency::Serializable).await;
         matches!(read, Err(StoreError::Corrupt(_))).then_some(())
     })
     .await;
-    let image = cluster.store(i).snapshot().await.map(drop);
+    let image = store.snapshot().await.map(drop);
     assert!(matches!(image, Err(StoreError::Corrupt(_))), "{image:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_value_is_found_at_startup_and_repaired() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, victim) = Cluster::elected(|_| {}).await;
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
-    let victim = cluster.other_than(leader);
     cluster.kill(victim);
     tamper(&cluster, victim, "k").await;
     cluster.restart(victim).await;
@@ -69,12 +60,10 @@ async fn changed_value_is_found_at_startup_and_repaired() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn diverged_member_is_found_and_repaired() {
-    let mut cluster =
-        Cluster::start(|options| options.check_every = Duration::from_millis(200)).await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, victim) =
+        Cluster::elected(|options| options.check_every = Duration::from_millis(200)).await;
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
-    let victim = cluster.other_than(leader);
     // A write that only the victim applies puts it at a revision that the leader never had.
     let command = Some(quorate_store::TxnRequest::put("k", "w").into());
     let entry = quorate_store::Entry { term: 0, index: 0, command };
@@ -88,24 +77,18 @@ async fn diverged_member_is_found_and_repaired() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_skips_corrupt_member() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let others = (0..3).filter(|i| *i != leader);
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     // Corrupt the default target: of two equally up-to-date members, the higher ID is chosen.
-    let corrupt = others.max_by_key(|i| cluster.store(*i).id()).unwrap();
+    let corrupt =
+        cluster.others(leader).into_iter().max_by_key(|i| cluster.store(*i).id()).unwrap();
     let id = cluster.store(corrupt).id();
-    let alarm = quorate_store::Alarm { member: id, kind: AlarmKind::Corrupt.into() };
-    cluster.store(leader).set_alarm(alarm, true).await.unwrap();
+    cluster.store(leader).set_alarm(corrupt_alarm(id), true).await.unwrap();
     holds("it knows", || cluster.store(corrupt).state.corrupt.load(Relaxed)).await;
     let to_it = cluster.store(leader).transfer_leadership(Some(id)).await;
     assert!(matches!(to_it, Err(StoreError::Membership(_))), "{to_it:?}");
     until("it is handed over", async || cluster.store(leader).transfer_if_leader().await.ok())
         .await;
-    let new = until("another leader", async || {
-        let (new, _) = cluster.leader().await;
-        (new != leader).then_some(new)
-    })
-    .await;
-    assert_ne!(new, corrupt);
+    let other = async || Some(cluster.leader().await.0).filter(|new| *new != leader);
+    assert_ne!(until("another leader", other).await, corrupt);
     cluster.stop().await;
 }

@@ -17,15 +17,12 @@ use crate::{AutoCompaction, RaftStoreError};
 
 async fn put_leased(cluster: &Cluster, i: usize, key: &'static str, lease: LeaseId) {
     let put = PutRequest { key: key.into(), lease, ..PutRequest::default() };
-    let txn = TxnRequest { success: vec![Op::Put(put).into()], ..TxnRequest::default() };
-    cluster.store(i).txn(txn).await.unwrap();
+    cluster.store(i).txn(TxnRequest::unconditional([Op::Put(put)])).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_expire_and_reset_on_failover() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let asked = cluster.other_than(leader);
+    let (mut cluster, leader, asked) = Cluster::elected(|_| {}).await;
     let granted = cluster.store(asked).lease_grant(0, 1).await.unwrap();
     assert!(granted.id > 0 && granted.ttl_seconds > 1, "raised to what makes sense: {granted:?}");
     let id = granted.id;
@@ -40,10 +37,7 @@ async fn leases_expire_and_reset_on_failover() {
         assert_eq!((ttl, info.granted_ttl, info.keys.len()), (3600, 3600, 1));
         assert!(info.ttl > 3500 && all.contains(&77), "{info:?} {all:?}");
     }
-    until("the lease has ended", async || {
-        cluster.get(asked, "short").await.is_none().then_some(())
-    })
-    .await;
+    until("its end", async || cluster.get(asked, "short").await.is_none().then_some(())).await;
     assert_eq!(cluster.store(asked).lease_keep_alive(id).await, Ok(0));
     assert_eq!(cluster.store(asked).lease_time_to_live(id, false).await, Ok(None));
     // A new leader does not know the remaining time, so it resets leases to their full TTL.
@@ -52,8 +46,7 @@ async fn leases_expire_and_reset_on_failover() {
     let info = cluster.store(new).lease_time_to_live(77, true).await;
     assert!(info.unwrap().unwrap().ttl > 3590);
     assert_eq!(cluster.get(new, "long").await.as_deref(), Some(""));
-    let revoked = cluster.store(new).lease_revoke(77).await;
-    revoked.unwrap();
+    cluster.store(new).lease_revoke(77).await.unwrap();
     assert_eq!(cluster.get(new, "long").await, None);
     cluster.restart(leader).await;
     cluster.equal_hashes().await;
@@ -75,34 +68,23 @@ fn bytes_in(directory: &std::path::Path, seen: &mut HashSet<u64>) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn defragment_reclaims_deleted_data() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let used = || {
         let (mut seen, directory) = (HashSet::new(), cluster.data_dir(leader));
         let parts = ["state", "snapshots"].map(|part| bytes_in(&directory.join(part), &mut seen));
         parts.iter().sum::<u64>()
     };
-    cluster
-        .on(leader, |store| async move {
-            for _ in 0..16 {
-                let value: Vec<u8> = (0..256 << 10).map(|_| rand::random()).collect();
-                store.txn(TxnRequest::put("large", value)).await.unwrap();
-            }
-            let state = std::sync::Arc::clone(&store.state);
-            let build = move || state.snapshots.build(&state.backend).map(drop);
-            tokio::task::spawn_blocking(build).await.unwrap().unwrap();
-        })
-        .await;
+    let store = cluster.store(leader);
+    for _ in 0..16 {
+        let value: Vec<u8> = (0..256 << 10).map(|_| rand::random()).collect();
+        store.txn(TxnRequest::put("large", value)).await.unwrap();
+    }
+    store.state.snapshots.build(&store.state.backend).unwrap();
     let full = used();
     assert!(full > 4 << 20, "{full}");
-    cluster
-        .on(leader, |store| async move {
-            let deleted = TxnRequest::delete(KeyRange::single("large"));
-            let revision = store.txn(deleted).await.unwrap().revision;
-            store.compact(revision, true).await.unwrap();
-            store.defragment().await.unwrap();
-        })
-        .await;
+    let revision = store.txn(TxnRequest::delete(KeyRange::single("large"))).await.unwrap().revision;
+    store.compact(revision, true).await.unwrap();
+    store.defragment().await.unwrap();
     holds("the files are gone", || used() < 1 << 20).await;
     cluster.stop().await;
 }
@@ -110,36 +92,31 @@ async fn defragment_reclaims_deleted_data() {
 /// `etcdctl member add` supplies only a peer URL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unnamed_member_publishes_its_name() {
-    let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, _) =
+        Cluster::elected(|options| options.join = options.name == "m4").await;
     let request = NewMember { peer_url: cluster.one_more("http").peer_url, ..NewMember::default() };
-    let added = cluster.store(leader).member_add(request).await;
-    let id = added.unwrap().id;
+    let id = cluster.store(leader).member_add(request).await.unwrap().id;
     cluster.restart(3).await;
     cluster.promote(3).await;
-    until("all know its name, and it has a vote", async || {
-        let knows = |i| {
-            let members = cluster.store(i).status().members;
-            let new = members.into_iter().find(|known| known.member.id == id)?.member;
-            (new.name == "m4" && new.client_url == "http://client-4" && !new.learner).then_some(())
-        };
-        (0..4).all(|i| knows(i).is_some()).then_some(())
-    })
-    .await;
+    let knows = |i| {
+        let mut members = cluster.store(i).status().members.into_iter().map(|it| it.member);
+        let new = members.find(|member| member.id == id && !member.learner);
+        new.is_some_and(|new| new.name == "m4" && new.client_url == "http://client-4")
+    };
+    holds("all know its name, and it has a vote", || (0..4).all(knows)).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_member_replaces_removed_leader() {
-    let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, _) =
+        Cluster::elected(|options| options.join = options.name == "m4").await;
     cluster.put(0, "k", "v").await.unwrap();
     let request = cluster.one_more("http");
     let asked = cluster.other_than(leader);
-    let again = request.clone();
-    let added = cluster.store(asked).member_add(request).await.unwrap();
+    let added = cluster.store(asked).member_add(request.clone()).await.unwrap();
     assert!(added.learner && added.id > 1000, "{added:?}");
-    let refused = cluster.store(asked).member_add(again).await;
+    let refused = cluster.store(asked).member_add(request).await;
     assert!(matches!(refused, Err(StoreError::MemberExists(_))), "{refused:?}");
     // The new member is a learner, so it does not affect quorum before it starts.
     cluster.put(asked, "k", "w").await.unwrap();
@@ -149,9 +126,8 @@ async fn new_member_replaces_removed_leader() {
     assert_eq!(cluster.get(3, "k").await.as_deref(), Some("w"));
     // Remove the leader, which transfers leadership first.
     let gone = cluster.store(leader).id();
-    let other = cluster.alive().into_iter().find(|i| *i != leader).unwrap();
-    cluster.store(other).member_remove(gone).await.unwrap();
-    let unknown = cluster.store(other).member_remove(4242).await;
+    cluster.store(asked).member_remove(gone).await.unwrap();
+    let unknown = cluster.store(asked).member_remove(4242).await;
     assert_eq!(unknown, Err(StoreError::MemberNotFound(4242)));
     cluster.fails(leader, "was removed").await;
     cluster.kill(leader);
@@ -168,11 +144,8 @@ async fn new_member_replaces_removed_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_removal_refused_if_quorum_lost() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let dead = cluster.other_than(leader);
-    let alive = cluster.alive().into_iter().find(|i| *i != leader && *i != dead).unwrap();
-    let id = cluster.store(alive).id();
+    let (mut cluster, leader, dead) = Cluster::elected(|_| {}).await;
+    let id = cluster.store(cluster.others(leader)[1]).id();
     // A member that is shutting down does not count towards quorum.
     cluster.store(dead).announce_shutdown();
     let refused = cluster.store(leader).member_remove(id).await;
@@ -193,8 +166,7 @@ async fn member_with_wiped_disk_is_refused() {
     cluster.equal_hashes().await;
     // Without the check, the first member would bootstrap again and the last one would vote.
     for i in [0, 2] {
-        cluster.kill(i);
-        cluster.wait_closed(i).await;
+        cluster.close(i).await;
         std::fs::remove_dir_all(cluster.data_dir(i)).unwrap();
         cluster.restart(i).await;
         cluster.fails(i, "its data was lost").await;
@@ -224,8 +196,7 @@ async fn isolated_wiped_first_member_does_not_rebootstrap() {
     tokio::time::sleep(BOOTSTRAP_WAIT + Duration::from_secs(1)).await;
     assert!(!*cluster.store(0).admitted.borrow(), "it votes");
     assert_eq!(cluster.store(0).raft_metrics().current_term, 0);
-    cluster.restart(1).await;
-    cluster.restart(2).await;
+    cluster.restart_all([1, 2]).await;
     cluster.fails(0, "its data was lost").await;
     cluster.kill(0);
     until("the others go on", async || cluster.put(1, "k", "w").await.ok()).await;
@@ -239,8 +210,7 @@ async fn snapshot_restore_creates_new_cluster() {
     for n in 0..200 {
         cluster.put(n % 3, &format!("k{n}"), "v").await.unwrap();
     }
-    let granted = cluster.store(0).lease_grant(7, 3600).await;
-    granted.unwrap();
+    cluster.store(0).lease_grant(7, 3600).await.unwrap();
     put_leased(&cluster, 0, "leased", 7).await;
     let (revision, image) = cluster.snapshot(1).await;
     let mut new = Cluster::empty("http", |options| options.cluster_id = "restored".into());
@@ -261,9 +231,7 @@ async fn snapshot_restore_creates_new_cluster() {
         let error = crate::restore(&file, &new.options(i), false).await.unwrap_err();
         assert!(matches!(error, RaftStoreError::Options(_)), "{error}");
     }
-    for i in 0..3 {
-        new.restart(i).await;
-    }
+    new.restart_all(0..3).await;
     new.leader().await;
     assert_eq!(new.get(2, "k199").await.as_deref(), Some("v"));
     assert!(new.put(1, "after", "v").await.unwrap() > revision + quorate_store::SKIPPED_REVISIONS);
@@ -286,17 +254,14 @@ async fn history_is_compacted_automatically() {
         last = cluster.put(1, "k", "v").await.unwrap();
     }
     // Without further writes, all members compact until no compaction is due.
-    holds("the old records are gone", || {
-        let done = |i| {
-            let store = cluster.store(i);
-            let status = store.status();
-            // 50 revisions are retained, plus up to 5 that do not trigger a compaction yet.
-            let far = status.compact_revision + 50 + 5 >= last;
-            status.revision == last && far && store.state.machine.compaction().borrow().is_swept()
-        };
-        (0..3).all(done)
-    })
-    .await;
+    let done = |i| {
+        let store = cluster.store(i);
+        let status = store.status();
+        // 50 revisions are retained, plus up to 5 that do not trigger a compaction yet.
+        let far = status.compact_revision + 50 + 5 >= last;
+        status.revision == last && far && store.state.machine.compaction().borrow().is_swept()
+    };
+    holds("the old records are gone", || (0..3).all(done)).await;
     let hash = async |i| cluster.store(i).hash_kv(0).await;
     let hashes = [hash(0).await, hash(1).await, hash(2).await];
     assert!(hashes.iter().all(|hash| hash == &hashes[0] && hash.is_ok()), "{hashes:?}");
@@ -315,10 +280,8 @@ async fn exceeded_quota_rejects_puts_until_compaction() {
     let value = "x".repeat(64 << 10);
     let refused = until("no space", async || cluster.put(1, "big", &value).await.err()).await;
     assert!(matches!(refused, StoreError::NoSpace(_)), "{refused}");
-    holds("the alarm is seen everywhere", || {
-        (0..3).all(|i| !cluster.store(i).status().alarms.is_empty())
-    })
-    .await;
+    let has_alarm = |i| !cluster.store(i).status().alarms.is_empty();
+    holds("the alarm is seen everywhere", || (0..3).all(has_alarm)).await;
     let delete = TxnRequest::delete(KeyRange::single("big"));
     let revision = cluster.store(2).txn(delete).await.unwrap().revision;
     tokio::time::timeout(TIMEOUT, cluster.store(1).compact(revision, true)).await.unwrap().unwrap();
@@ -334,10 +297,6 @@ fn full(member: MemberId) -> Alarm {
     Alarm { member, kind: AlarmKind::NoSpace.into() }
 }
 
-async fn raise(cluster: &Cluster, on: usize, alarm: Alarm) {
-    cluster.store(on).set_alarm(alarm, true).await.unwrap();
-}
-
 async fn no_alarm(cluster: &Cluster, on: usize) {
     holds("the alarm is lifted", || cluster.store(on).status().alarms.is_empty()).await;
     cluster.put(on, "k", "v").await.unwrap();
@@ -347,12 +306,11 @@ async fn no_alarm(cluster: &Cluster, on: usize) {
 /// raise it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_clears_stale_nospace_alarm() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let member = cluster.store(cluster.other_than(leader)).id();
     // Retry, since the member may clear the alarm before the test sees it.
     until("the alarm is on", async || {
-        raise(&cluster, leader, full(member)).await;
+        cluster.store(leader).set_alarm(full(member), true).await.unwrap();
         cluster.store(leader).status().alarms.contains(&full(member)).then_some(())
     })
     .await;
@@ -362,15 +320,13 @@ async fn member_clears_stale_nospace_alarm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_clears_alarm_of_removed_member() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let gone = cluster.other_than(leader);
+    let (mut cluster, leader, gone) = Cluster::elected(|_| {}).await;
     let member = cluster.store(gone).id();
     cluster.kill(gone);
     let (leader, _) = cluster.leader().await;
     // Retry, since the killed member may still clear the alarm while its tasks stop.
     until("nothing is taken", async || {
-        raise(&cluster, leader, full(member)).await;
+        cluster.store(leader).set_alarm(full(member), true).await.unwrap();
         cluster.put(leader, "k", "v").await.err()
     })
     .await;
@@ -382,15 +338,10 @@ async fn leader_clears_alarm_of_removed_member() {
 /// Simulates a cancelled caller or a leader crash while the cluster is in joint consensus.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_completes_abandoned_joint_consensus() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     // A change of one voter needs no joint consensus, so remove two.
     let kept = std::collections::BTreeSet::from([cluster.store(leader).id()]);
     let only_leader = openraft::ChangeMembers::ReplaceAllVoters(kept.clone());
-    let configurations = |i: usize| {
-        let metrics = cluster.store(i).raft_metrics();
-        metrics.membership_config.membership().get_joint_config().clone()
-    };
     let change = cluster.on(leader, move |store| async move {
         let joint = async {
             let mut metrics = store.raft.server_metrics();
@@ -411,11 +362,9 @@ async fn leader_completes_abandoned_joint_consensus() {
     assert!(change.await, "the change was not caught half way");
     // The full metrics lag behind the server metrics above, so they may briefly still show only the
     // old voter set.
-    until("one set of voters without the removed ones", async || {
-        match configurations(leader).as_slice() {
-            [voters] => (*voters == kept).then_some(()),
-            _ => None,
-        }
+    holds("one set of voters without the removed ones", || {
+        let metrics = cluster.store(leader).raft_metrics();
+        *metrics.membership_config.membership().get_joint_config() == [kept.clone()]
     })
     .await;
     cluster.put(leader, "k", "v").await.unwrap();
@@ -424,8 +373,7 @@ async fn leader_completes_abandoned_joint_consensus() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_check_ignores_leader_shutting_down() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let other = cluster.store(cluster.other_than(leader)).id();
     cluster.store(leader).announce_shutdown();
     let refused = cluster.store(leader).member_remove(other).await;

@@ -19,8 +19,7 @@ async fn asked(cluster: &Cluster, i: usize, patience: Duration) -> Vec<(MemberId
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_queries_work_without_quorum() {
-    let mut cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (mut cluster, leader, _) = Cluster::elected(|_| {}).await;
     assert!(asked(&cluster, leader, TIMEOUT).await.is_empty(), "nobody has said how to answer");
     let say = |i: usize| format!("who? {i}");
     for i in 0..3 {
@@ -29,9 +28,8 @@ async fn peer_queries_work_without_quorum() {
             std::future::ready(Bytes::from(answer(question))).boxed()
         }));
     }
-    let others = (0..3).filter(|i| *i != leader);
+    let others = [0, 1].map(|at| cluster.others(leader)[at]);
     let expected = others.map(|i| (cluster.store(i).id(), Bytes::from(say(i))));
-    let expected: Vec<_> = expected.collect();
     // Retry, since members that time out are omitted.
     let both = async || Some(asked(&cluster, leader, TIMEOUT).await).filter(|all| all.len() == 2);
     assert_eq!(until("both have answered", both).await, expected);
@@ -40,15 +38,13 @@ async fn peer_queries_work_without_quorum() {
     assert_eq!(until("the leader has answered", answered).await, Bytes::from(say(leader)));
 
     // Queries need no quorum, and a dead member delays them by at most the timeout.
-    let left = (0..3).find(|i| *i != leader).unwrap();
-    let dead = (0..3).find(|i| *i != leader && *i != left).unwrap();
-    let left_id = cluster.store(left).id();
+    let [left, dead] = others;
     cluster.kill(dead);
     until("one answer is left", async || {
         let begin = Instant::now();
         let answers = asked(&cluster, leader, Duration::from_millis(500)).await;
         assert!(begin.elapsed() < TIMEOUT);
-        (answers == [(left_id, Bytes::from(say(left)))]).then_some(())
+        (answers == expected[..1]).then_some(())
     })
     .await;
     cluster.kill(left);

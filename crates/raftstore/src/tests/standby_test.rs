@@ -34,15 +34,12 @@ fn members(cluster: &Cluster, i: usize) -> Vec<Member> {
 
 /// Waits until all running members see three voters, and member `standby` as a standby.
 async fn wait_standby(cluster: &Cluster, standby: usize) {
-    holds("it is a standby", || {
-        let agrees = |i| {
-            let all = members(cluster, i);
-            all.get(standby).is_some_and(|member| member.standby)
-                && all.iter().filter(|member| !member.learner).count() == 3
-        };
-        cluster.alive().into_iter().all(agrees)
-    })
-    .await;
+    let agrees = |i| {
+        let all = members(cluster, i);
+        all.get(standby).is_some_and(|member| member.standby)
+            && all.iter().filter(|member| !member.learner).count() == 3
+    };
+    holds("it is a standby", || cluster.alive().into_iter().all(agrees)).await;
 }
 
 /// Has the leader swap member `incoming` in for `outgoing`.

@@ -27,11 +27,7 @@ async fn leadership_transfer_fences_old_leader() {
     let target = cluster.other_than(old);
     let to = cluster.store(target).id();
     cluster.store(old).transfer_leadership(Some(to)).await.unwrap();
-    let (new, new_term) = until("the new leader", async || {
-        let (leader, term) = cluster.leader().await;
-        (term > old_term).then_some((leader, term))
-    })
-    .await;
+    let (new, new_term) = cluster.leader_after(old_term).await;
     assert_eq!(new, target);
     assert_eq!(cluster.store(old).propose(fenced).await, Err(StoreError::Fenced(new_term)));
     holds("the old leader knows", || cluster.store(old).leadership().borrow().ready.is_none())
@@ -86,8 +82,7 @@ async fn graceful_shutdown_transfers_leadership() {
 /// A follower that does not know the new leader yet still sends its writes to the old one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_after_shutdown_gets_not_leader() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let late = |store: Arc<RaftStore>| async move {
         let request = together([TxnRequest::put("late", "v").into()]);
         store.proposer.handle(request).await.results[0].outcome()
@@ -106,12 +101,10 @@ fn together(commands: impl IntoIterator<Item = Command>) -> pb::ForwardRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batched_commands_share_entry_but_not_results() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let put = |key: &'static str, lease: i64| {
         let put = PutRequest { key: key.into(), lease, ..PutRequest::default() };
-        let success = vec![Op::Put(put).into()];
-        Command::from(TxnRequest { success, ..TxnRequest::default() })
+        Command::from(TxnRequest::unconditional([Op::Put(put)]))
     };
     // Lease 4711 does not exist.
     let commands = [put("a", 0), put("b", 4711), put("c", 0), put("a", 0)];
@@ -141,8 +134,7 @@ async fn batched_commands_share_entry_but_not_results() {
 /// so it fails definitely rather than with an unknown outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queued_write_timeout_is_definite_failure() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     // Wait for the registration writes, which could otherwise occupy the in-flight slots.
     cluster.registered().await;
     cluster.put(leader, "k", "before").await.unwrap();
@@ -170,11 +162,8 @@ async fn queued_write_timeout_is_definite_failure() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_fails_no_writes() {
     // Use long timeouts, so that in-flight writes drain even on a slow disk.
-    let cluster = Cluster::start(|options| {
-        (options.drain, options.old_leader_grace) =
-            (Duration::from_secs(5), Duration::from_secs(5));
-    })
-    .await;
+    let long = Duration::from_secs(5);
+    let cluster = Cluster::start(move |it| (it.drain, it.old_leader_grace) = (long, long)).await;
     cluster.leader().await;
     let stop = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicU64::new(0));
@@ -182,7 +171,7 @@ async fn leadership_transfer_fails_no_writes() {
         .map(|writer| {
             let (stop, written) = (Arc::clone(&stop), Arc::clone(&written));
             let store = cluster.store(writer % 3);
-            cluster.nodes[writer % 3].runtime.as_ref().unwrap().spawn(async move {
+            cluster.runtime(writer % 3).spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
                     let put = TxnRequest::put(format!("w{writer}"), "v");
                     store.propose(put.into()).await.unwrap();
@@ -210,7 +199,7 @@ async fn leadership_transfer_fails_no_writes() {
 fn stall(cluster: &Cluster, i: usize) -> std::sync::mpsc::Sender<()> {
     let (stalled, until_then) = std::sync::mpsc::channel::<()>();
     let raft = cluster.store(i).raft.clone();
-    cluster.nodes[i].runtime.as_ref().unwrap().spawn(async move {
+    cluster.runtime(i).spawn(async move {
         read_state(&raft, move |_| until_then.recv().unwrap_err()).await.unwrap();
     });
     stalled
@@ -219,10 +208,10 @@ fn stall(cluster: &Cluster, i: usize) -> std::sync::mpsc::Sender<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_abandon_stalled_leader_after_failover() {
     // Longer than the test's own timeout, so that no request can finish by timing out.
-    let cluster = Cluster::start(|options| options.request_timeout = TIMEOUT * 3).await;
-    let (silent, _) = cluster.leader().await;
+    let (cluster, silent, _) =
+        Cluster::elected(|options| options.request_timeout = TIMEOUT * 3).await;
     cluster.put(silent, "k", "before").await.unwrap();
-    let others: Vec<_> = (0..3).filter(|i| *i != silent).collect();
+    let others = cluster.others(silent);
     let stalled = stall(&cluster, silent);
     // More requests than are forwarded at once.
     let calls: Vec<_> = others
@@ -230,16 +219,13 @@ async fn requests_abandon_stalled_leader_after_failover() {
         .flat_map(|i| std::iter::repeat_n(*i, 40))
         .map(|i| {
             let (writes, reads) = (cluster.store(i), cluster.store(i));
-            let runtime = cluster.nodes[i].runtime.as_ref().unwrap();
+            let runtime = cluster.runtime(i);
             let write = async move { writes.propose(TxnRequest::put("k", "v").into()).await };
             (runtime.spawn(write), runtime.spawn(async move { reads.read_revision().await }))
         })
         .collect();
-    holds("another leader", || {
-        let ready = |i: &usize| cluster.store(*i).leadership().borrow().ready.is_some();
-        others.iter().any(ready)
-    })
-    .await;
+    let is_ready = |i: &usize| cluster.store(*i).leadership().borrow().ready.is_some();
+    holds("another leader", || others.iter().any(is_ready)).await;
     for (write, read) in calls {
         let write = tokio::time::timeout(TIMEOUT, write).await.expect("a write is stuck");
         assert!(matches!(write.unwrap(), Ok(_) | Err(StoreError::OutcomeUnknown(_))));
@@ -258,8 +244,7 @@ async fn requests_abandon_stalled_leader_after_failover() {
 /// a command and be unable to report the result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_relays_very_large_response() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let deleted = cluster.on(cluster.other_than(leader), |store| async move {
         let value = bytes::Bytes::from(vec![b'x'; 1 << 20]);
         for n in 0..34 {
@@ -267,7 +252,7 @@ async fn follower_relays_very_large_response() {
         }
         let all =
             Op::DeleteRange(DeleteRangeRequest { range: KeyRange::prefix("k"), prev_kv: true });
-        store.txn(TxnRequest { success: vec![all.into()], ..TxnRequest::default() }).await
+        store.txn(TxnRequest::unconditional([all])).await
     });
     let answer = deleted.await.unwrap();
     let Some(OpResult::DeleteRange(deleted)) = &answer.responses[0].result else {
@@ -279,8 +264,7 @@ async fn follower_relays_very_large_response() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overload_rejects_writes_then_recovers() {
-    let cluster = Cluster::start(|options| options.max_in_flight = 4).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|options| options.max_in_flight = 4).await;
     let (mut done, mut refused) = (0, 0);
     // The leader and a follower each have their own limit.
     for at in [leader, cluster.other_than(leader)] {
@@ -289,7 +273,7 @@ async fn overload_rejects_writes_then_recovers() {
                 let store = cluster.store(at);
                 let put = TxnRequest::put(format!("k{n}"), "v");
                 let write = async move { store.propose(put.into()).await };
-                cluster.nodes[at].runtime.as_ref().unwrap().spawn(write)
+                cluster.runtime(at).spawn(write)
             })
             .collect();
         for write in writes {
@@ -322,9 +306,8 @@ async fn read_only_txn_is_linearizable_and_unlogged() {
         }
         cluster.put(leader, "k", "after").await.unwrap();
         let after = cluster.store(leader).state.next_index();
-        (cluster.leader().await == (leader, term)).then(|| {
-            assert_eq!(after, before + 21, "21 puts, and nothing else");
-        })
+        (cluster.leader().await == (leader, term))
+            .then(|| assert_eq!(after, before + 21, "21 puts, and nothing else"))
     })
     .await;
     cluster.stop().await;
@@ -337,11 +320,8 @@ async fn reads_fresh(cluster: &Cluster, i: usize, value: String) {
         result: CompareResult::Equal.into(),
         target: Some(CompareTarget::Value(value.clone().into())),
     };
-    let request = TxnRequest {
-        compare: vec![compare],
-        success: vec![Op::Range(RangeRequest::key("k")).into()],
-        failure: Vec::new(),
-    };
+    let read = TxnRequest::unconditional([Op::Range(RangeRequest::key("k"))]);
+    let request = TxnRequest { compare: vec![compare], ..read };
     let done = cluster.store(i).txn(request).await.unwrap();
     assert!(done.succeeded, "a stale state in round {value}");
     let Some(OpResult::Range(range)) = &done.responses[0].result else { panic!("{done:?}") };
@@ -351,12 +331,9 @@ async fn reads_fresh(cluster: &Cluster, i: usize, value: String) {
 /// An undecodable entry would crash every member, again on each restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_deeply_nested_transaction() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
-    let deep = (0..50).fold(TxnRequest::put("k", "v"), |inner, _| TxnRequest {
-        success: vec![Op::Txn(inner).into()],
-        ..TxnRequest::default()
-    });
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
+    let nest = |inner, _| TxnRequest::unconditional([Op::Txn(inner)]);
+    let deep = (0..50).fold(TxnRequest::put("k", "v"), nest);
     let refused = cluster.store(leader).propose(deep.into()).await;
     assert!(matches!(refused, Err(StoreError::Invalid(_))), "{refused:?}");
     cluster.put(leader, "k", "w").await.unwrap();
@@ -367,8 +344,7 @@ async fn rejects_deeply_nested_transaction() {
 /// A pause holds all write permits until it ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_pause_is_not_reported_as_overload() {
-    let cluster = Cluster::start(|_| {}).await;
-    let (leader, _) = cluster.leader().await;
+    let (cluster, leader, _) = Cluster::elected(|_| {}).await;
     let store = cluster.store(leader);
     let stop = Arc::new(AtomicBool::new(false));
     let (pauses, until_then) = (Arc::clone(&store), Arc::clone(&stop));

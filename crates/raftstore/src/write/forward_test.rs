@@ -30,10 +30,7 @@ fn rejects_unknown_operations_before_proposing() {
     // An enum variant from a newer release decodes as an unknown number.
     let mut read = quorate_store::RangeRequest { sort_order: 900, ..Default::default() };
     read.range.key = "k".into();
-    let newer = TxnRequest {
-        success: vec![quorate_store::Op::Range(read).into()],
-        ..TxnRequest::default()
-    };
+    let newer = TxnRequest::unconditional([quorate_store::Op::Range(read)]);
     let newer = Command::from(newer).encode_to_vec().into();
     assert!(matches!(check(&newer), Err(ProposeError::Invalid(_))));
 }

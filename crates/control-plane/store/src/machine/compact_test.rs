@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use super::*;
-use crate::machine::semantics_test::Rig;
-use crate::types::{Op, PutRequest, RangeRequest, TxnRequest};
+use crate::machine::semantics_test::{Rig, numbered_puts};
+use crate::types::RangeRequest;
 
 /// Puts `keys` keys under `prefix` and returns the resulting revision.
 fn put_keys(rig: &mut Rig, prefix: &str, keys: usize) -> Revision {
-    let put = |n| PutRequest { key: format!("{prefix}{n:06}").into(), ..PutRequest::default() };
-    let ops: Vec<_> = (0..keys).map(|n| Op::Put(put(n)).into()).collect();
-    for some in ops.chunks(100) {
-        rig.command(TxnRequest { success: some.to_vec(), ..TxnRequest::default() });
+    for start in (0..keys).step_by(100) {
+        rig.command(numbered_puts(prefix, start..keys.min(start + 100)));
     }
     rig.machine.revision()
 }

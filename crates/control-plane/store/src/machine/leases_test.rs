@@ -1,7 +1,7 @@
 //! Tests of leases and alarms through the state machine's public API.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use super::semantics_test::Rig;
+use super::semantics_test::{Rig, numbered_puts};
 use crate::backend::Keyspace;
 use crate::command::*;
 use crate::store::WatchRequest;
@@ -20,9 +20,9 @@ fn alarm(member: MemberId, kind: AlarmKind, active: bool) -> Command {
     CommandKind::Alarm(AlarmRequest { alarm, active }).into()
 }
 
-fn put(key: &'static str, lease: LeaseId) -> TxnRequest {
-    let put = PutRequest { key: key.into(), lease, ..PutRequest::default() };
-    TxnRequest { success: vec![Op::Put(put).into()], ..TxnRequest::default() }
+fn put(key: &str, lease: LeaseId) -> TxnRequest {
+    let put = PutRequest { key: key.to_owned().into(), lease, ..PutRequest::default() };
+    TxnRequest::unconditional([Op::Put(put)])
 }
 
 /// The keys attached to a lease.
@@ -47,10 +47,7 @@ fn revoke_deletes_keys_at_one_revision() {
     assert_eq!((result.rejection, result.revision), (None, before + 1));
     let events = watcher.try_next().unwrap().unwrap().events;
     let gone: Vec<_> = events.iter().map(|e| (e.kind, &e.kv.key[..], e.kv.mod_revision)).collect();
-    assert_eq!(
-        gone,
-        [(EventType::Delete, &b"a"[..], before + 1), (EventType::Delete, &b"b"[..], before + 1)]
-    );
+    assert_eq!(gone, [b"a", b"b"].map(|key| (EventType::Delete, &key[..], before + 1)));
     assert_eq!(events[0].prev_kv.as_ref().unwrap().lease, 7);
     assert_eq!(rig.command(revoke(7)).rejection, Some(Rejection::LeaseNotFound(7)));
     assert_eq!(rig.command(put("a", 7)).rejection, Some(Rejection::LeaseNotFound(7)));
@@ -74,8 +71,7 @@ fn put_moves_key_between_leases() {
     rig.command(put("a", 8));
     assert_eq!((attached(&rig, 7), attached(&rig, 8)), (vec!["ab".into()], vec!["a".into()]));
     let keep = PutRequest { key: "a".into(), ignore_lease: true, ..PutRequest::default() };
-    let success = vec![Op::Put(keep).into()];
-    rig.command(TxnRequest { success, ..TxnRequest::default() });
+    rig.command(TxnRequest::unconditional([Op::Put(keep)]));
     assert_eq!(attached(&rig, 8), ["a"]);
     rig.command(put("a", 0));
     assert_eq!(attached(&rig, 8), Vec::<String>::new());
@@ -92,7 +88,7 @@ fn lease_id_and_ttl_edge_cases() {
     let mut rig = Rig::new();
     for id in [-1, 1, 256, i64::MAX, i64::MIN] {
         assert_eq!(rig.command(grant(id)).rejection, None);
-        rig.command(put(Box::leak(format!("k{id}").into_boxed_str()), id));
+        rig.command(put(&format!("k{id}"), id));
     }
     for id in [-1, 1, 256, i64::MAX, i64::MIN] {
         assert_eq!(attached(&rig, id), [format!("k{id}")]);
@@ -121,13 +117,11 @@ fn nospace_alarm_allows_deletes_and_compaction() {
     assert_eq!(rig.command(put("c", 0)).rejection, full);
     assert_eq!(rig.command(grant(8)).rejection, full);
     let nested = Op::Txn(TxnRequest { failure: put("c", 0).success, ..TxnRequest::default() });
-    let nested = TxnRequest { success: vec![nested.into()], ..TxnRequest::default() };
-    assert_eq!(rig.command(nested).rejection, full);
+    assert_eq!(rig.command(TxnRequest::unconditional([nested])).rejection, full);
     assert_eq!(rig.command(TxnRequest::delete(KeyRange::single("b"))).rejection, None);
     assert_eq!(rig.command(revoke(7)).rejection, None);
     let revision = rig.machine.revision();
-    let compact = CommandKind::Compact(CompactRequest { revision });
-    assert_eq!(rig.command(compact).rejection, None);
+    assert_eq!(rig.compact(revision).rejection, None);
     rig.command(alarm(3, AlarmKind::NoSpace, false));
     assert_eq!(rig.command(put("c", 0)).rejection, None);
     // Alarms survive a restart.
@@ -145,21 +139,15 @@ fn history_hash_ignores_sweep_progress() {
             }
             rig.command(TxnRequest::delete(KeyRange::single(["a", "b", "x"][round])));
         }
-        let many = (0..100).map(|n| {
-            let key = format!("k{n:03}").into();
-            Op::Put(PutRequest { key, ..PutRequest::default() }).into()
-        });
-        let many = TxnRequest { success: many.collect(), ..TxnRequest::default() };
         for _ in 0..4 {
-            rig.command(many.clone());
+            rig.command(numbered_puts("k", 0..100));
         }
     }
     let before = behind.machine.hash_kv(9).unwrap();
     assert_eq!(ahead.machine.hash_kv(9), Ok(before));
     let revision = ahead.machine.revision();
-    for rig in [&mut ahead, &mut behind] {
-        rig.command(CommandKind::Compact(CompactRequest { revision: revision - 1 }));
-    }
+    ahead.compact(revision - 1);
+    behind.compact(revision - 1);
     ahead.sweep();
     assert!(!behind.machine.compaction().borrow().is_swept());
     let hash = ahead.machine.hash_kv(0).unwrap();

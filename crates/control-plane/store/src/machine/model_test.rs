@@ -83,20 +83,11 @@ impl Model {
                 if !self.leases.remove(id) {
                     return Err(Rejection::LeaseNotFound(*id));
                 }
-                let mut now = self.states.last().unwrap().clone();
-                let attached: Vec<_> =
-                    now.values().filter(|kv| kv.lease == *id).map(|kv| kv.key.clone()).collect();
-                let (next, mut events) = (self.revision() + 1, Vec::new());
-                for key in attached {
-                    let range = KeyRange::single(key);
-                    let delete = DeleteRangeRequest { range, prev_kv: false };
-                    erase(&mut now, &delete, next, &mut events);
-                }
-                if !events.is_empty() {
-                    self.states.push(now);
-                    self.events.extend(events);
-                }
-                Ok(None)
+                let attached = self.states.last().unwrap().values().filter(|kv| kv.lease == *id);
+                let delete =
+                    |kv: &KeyValue| TxnRequest::delete(KeyRange::single(kv.key.clone())).success;
+                let success = attached.flat_map(delete).collect();
+                self.whole_txn(&TxnRequest { success, ..TxnRequest::default() }).map(|_| None)
             }
             CommandKind::Register(_) | CommandKind::Upgrade(_) => Ok(None),
             CommandKind::Alarm(AlarmRequest { alarm, active }) => {
@@ -252,17 +243,13 @@ fn read(state: &State, request: &RangeRequest, revision: Revision) -> RangeRespo
             && (request.min_create_revision..=max(request.max_create_revision))
                 .contains(&kv.create_revision)
     });
-    let number = |kv: &KeyValue| match request.sort_target() {
-        SortTarget::Version => kv.version,
-        SortTarget::Create => kv.create_revision,
-        SortTarget::Mod => kv.mod_revision,
-        SortTarget::Key | SortTarget::Value => 0,
-    };
     kvs.sort_by(|a, b| {
         let order = match request.sort_target() {
             SortTarget::Key => a.key.cmp(&b.key),
             SortTarget::Value => a.value.cmp(&b.value),
-            _ => number(a).cmp(&number(b)),
+            SortTarget::Version => a.version.cmp(&b.version),
+            SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+            SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
         };
         if request.sort_order() == SortOrder::Descend { order.reverse() } else { order }
     });
@@ -362,10 +349,10 @@ fn compare() -> impl Strategy<Value = Compare> {
         value().prop_map(CompareTarget::Value),
         (-1i64..2).prop_map(CompareTarget::Lease),
     ];
-    (key_range(), 0i32..4, target).prop_map(|(range, result, target)| Compare {
+    (key_range(), 0i32..4, target.prop_map(Some)).prop_map(|(range, result, target)| Compare {
         range,
         result,
-        target: Some(target),
+        target,
     })
 }
 
@@ -387,11 +374,8 @@ fn op() -> impl Strategy<Value = Op> {
 
 fn txn_of(op: impl Strategy<Value = Op> + Clone) -> impl Strategy<Value = TxnRequest> {
     let ops = vec(op.prop_map(RequestOp::from), 0..3);
-    (vec(compare(), 0..2), ops.clone(), ops).prop_map(|(compare, success, failure)| TxnRequest {
-        compare,
-        success,
-        failure,
-    })
+    let parts = (vec(compare(), 0..2), ops.clone(), ops);
+    parts.prop_map(|(compare, success, failure)| TxnRequest { compare, success, failure })
 }
 
 fn make_certain(txn: &mut TxnRequest) {
@@ -408,7 +392,7 @@ fn make_certain(txn: &mut TxnRequest) {
 }
 
 fn entry() -> impl Strategy<Value = Entry> {
-    let single = op().prop_map(|op| TxnRequest { success: vec![op.into()], ..Default::default() });
+    let single = op().prop_map(|op| TxnRequest::unconditional([op]));
     let command = prop_oneof![
         6 => single.prop_map(Command::from),
         6 => txn_of(op().boxed()).prop_map(Command::from),
@@ -432,11 +416,8 @@ fn entry() -> impl Strategy<Value = Entry> {
     ];
     let id = prop_oneof![5 => Just(Bytes::new()), 1 => (0u8..3).prop_map(|id| vec![id; 16].into())];
     let fence = prop_oneof![4 => Just(0), 1 => 1u64..4];
-    let command = (command, id, fence).prop_map(|(command, request_id, fence)| Command {
-        request_id,
-        fence,
-        ..command
-    });
+    let stamp = |(command, request_id, fence)| Command { request_id, fence, ..command };
+    let command = (command, id, fence).prop_map(stamp);
     (proptest::option::weighted(0.95, command), proptest::bool::weighted(0.05))
         .prop_map(|(command, new_term)| Entry { term: u64::from(new_term), index: 0, command })
 }

@@ -90,9 +90,10 @@ pub(super) fn compact(revision: Revision) -> Command {
     CommandKind::Compact(CompactRequest { revision }).into()
 }
 
-fn success(ops: Vec<Op>) -> TxnRequest {
-    let success = ops.into_iter().map(RequestOp::from).collect();
-    TxnRequest { success, ..TxnRequest::default() }
+/// Puts an empty value at the prefix followed by each number.
+pub(crate) fn numbered_puts(prefix: &str, numbers: impl Iterator<Item = usize>) -> TxnRequest {
+    let put = |n| PutRequest { key: format!("{prefix}{n:06}").into(), ..PutRequest::default() };
+    TxnRequest::unconditional(numbers.map(put).map(Op::Put))
 }
 
 fn put_op(key: &'static str, value: &'static str) -> Op {
@@ -131,18 +132,14 @@ fn txn_reads_own_writes_at_one_revision() {
     let old = Op::Range(RangeRequest { revision: 2, ..RangeRequest::new(KeyRange::all()) });
     let ops =
         vec![read(), put_op("b", "new"), read(), delete_op(KeyRange::single("a")), read(), old];
-    let response = rig.txn(success(ops));
+    let response = rig.txn(TxnRequest::unconditional(ops));
     assert_eq!(response.revision, 3);
-    let reads: Vec<_> = response
-        .responses
-        .iter()
-        .filter_map(|r| match &r.result {
-            Some(OpResult::Range(range)) => Some((range.revision, keys(range))),
-            _ => None,
-        })
-        .collect();
+    let reads = response.responses.iter().filter_map(|response| match &response.result {
+        Some(OpResult::Range(range)) => Some((range.revision, keys(range))),
+        _ => None,
+    });
     let (a, b): (&[u8], &[u8]) = (b"a", b"b");
-    assert_eq!(reads, [(2, vec![a]), (3, vec![a, b]), (3, vec![b]), (3, vec![a])]);
+    assert_eq!(Vec::from_iter(reads), [(2, vec![a]), (3, vec![a, b]), (3, vec![b]), (3, vec![a])]);
 }
 
 #[test]
@@ -192,7 +189,7 @@ fn nested_compare_sees_state_before_txn() {
         success: vec![put_op("absent", "").into()],
         failure: vec![put_op("present", "").into()],
     };
-    let response = rig.txn(success(vec![put_op("a", "1"), Op::Txn(nested)]));
+    let response = rig.txn(TxnRequest::unconditional([put_op("a", "1"), Op::Txn(nested)]));
     let Some(OpResult::Txn(inner)) = &response.responses[1].result else { panic!() };
     assert!(inner.succeeded);
     assert!(rig.get("absent").is_some() && rig.get("present").is_none());
@@ -201,36 +198,37 @@ fn nested_compare_sees_state_before_txn() {
 #[test]
 fn txn_rejects_duplicate_key_writes() {
     let mut rig = Rig::new();
-    let nested = |ops| Op::Txn(success(ops));
+    let nested = |ops: Vec<Op>| Op::Txn(TxnRequest::unconditional(ops));
     for ops in [
         vec![put_op("a", "1"), put_op("a", "2")],
         vec![put_op("a", "1"), delete_op(KeyRange::prefix("a"))],
         vec![nested(vec![put_op("a", "1")]), put_op("a", "2")],
         vec![nested(vec![delete_op(KeyRange::single("a"))]), put_op("a", "2")],
     ] {
-        let Rejection::Invalid(text) = rig.refused(success(ops)) else { panic!() };
+        let Rejection::Invalid(text) = rig.refused(TxnRequest::unconditional(ops)) else {
+            panic!()
+        };
         assert_eq!(text, "duplicate key given in txn request");
     }
     // The two branches may write the same key.
-    let either = TxnRequest {
-        success: vec![put_op("a", "1").into()],
-        failure: vec![put_op("a", "2").into()],
-        ..TxnRequest::default()
-    };
-    rig.txn(success(vec![Op::Txn(either)]));
+    let either = TxnRequest { failure: vec![put_op("a", "2").into()], ..TxnRequest::put("a", "1") };
+    rig.txn(TxnRequest::unconditional([Op::Txn(either)]));
 }
 
 #[test]
 fn invalid_requests_are_rejected() {
     let mut rig = Rig::new();
     assert!(matches!(rig.refused(TxnRequest::put("", "x")), Rejection::Invalid(_)));
-    let many = (0..=MAX_TXN_OPS).map(|_| delete_op(KeyRange::single("a"))).collect();
-    assert!(matches!(rig.refused(success(many)), Rejection::Invalid(_)));
+    let many = (0..=MAX_TXN_OPS).map(|_| delete_op(KeyRange::single("a")));
+    assert!(matches!(rig.refused(TxnRequest::unconditional(many)), Rejection::Invalid(_)));
     let leased = PutRequest { key: "a".into(), lease: 7, ..PutRequest::default() };
-    assert_eq!(rig.refused(success(vec![Op::Put(leased)])), Rejection::LeaseNotFound(7));
+    assert_eq!(
+        rig.refused(TxnRequest::unconditional([Op::Put(leased)])),
+        Rejection::LeaseNotFound(7)
+    );
     let future = Op::Range(RangeRequest { revision: 9, ..RangeRequest::key("a") });
     let ops = vec![put_op("a", "1"), future];
-    assert_eq!(rig.refused(success(ops)), Rejection::FutureRevision(1));
+    assert_eq!(rig.refused(TxnRequest::unconditional(ops)), Rejection::FutureRevision(1));
     let empty = rig.machine.range(&RangeRequest::key(""));
     assert!(matches!(empty, Err(StoreError::Invalid(_))));
 }
@@ -238,23 +236,18 @@ fn invalid_requests_are_rejected() {
 #[test]
 fn supports_ignore_value_and_prev_kv() {
     let mut rig = Rig::new();
-    let keep = PutRequest {
-        key: "a".into(),
-        ignore_value: true,
-        ignore_lease: true,
-        prev_kv: true,
-        ..PutRequest::default()
-    };
-    let refused = rig.refused(success(vec![put_op("b", ""), Op::Put(keep.clone())]));
+    let put = PutRequest { key: "a".into(), prev_kv: true, ..PutRequest::default() };
+    let keep = PutRequest { ignore_value: true, ignore_lease: true, ..put };
+    let refused = rig.refused(TxnRequest::unconditional([put_op("b", ""), Op::Put(keep.clone())]));
     assert_eq!(refused, Rejection::KeyNotFound("a".into()));
     rig.put("a", "kept");
     let before = rig.get("a");
-    let response = rig.txn(success(vec![Op::Put(keep)]));
+    let response = rig.txn(TxnRequest::unconditional([Op::Put(keep)]));
     let Some(OpResult::Put(put)) = &response.responses[0].result else { panic!() };
     assert_eq!(put.prev_kv, before);
     let kv = rig.get("a").unwrap();
     assert_eq!((kv.value.as_ref(), kv.version), (b"kept".as_ref(), 2));
-    let response = rig.txn(success(vec![delete_op(KeyRange::all())]));
+    let response = rig.txn(TxnRequest::unconditional([delete_op(KeyRange::all())]));
     let Some(OpResult::DeleteRange(deleted)) = &response.responses[0].result else { panic!() };
     assert_eq!((deleted.deleted, &deleted.prev_kvs), (1, &vec![kv]));
 }
@@ -361,16 +354,18 @@ fn unknown_operation_fails_without_changes() {
     let mut rig = Rig::new();
     rig.put("a", "1");
     let before = rig.machine.backend().dump();
-    let mut compare = Compare::mod_revision("a", 2);
-    compare.target = None;
-    let mut relation = Compare::mod_revision("a", 2);
-    relation.result = 99;
+    let compare = Compare { target: None, ..Compare::mod_revision("a", 2) };
+    let relation = Compare { result: 99, ..Compare::mod_revision("a", 2) };
     let unknown = [
         Command::default(),
         TxnRequest { failure: vec![RequestOp { op: None }], ..TxnRequest::put("b", "1") }.into(),
         TxnRequest { compare: vec![compare], ..TxnRequest::default() }.into(),
         TxnRequest { compare: vec![relation], ..TxnRequest::default() }.into(),
-        success(vec![Op::Range(RangeRequest { sort_target: 99, ..RangeRequest::key("a") })]).into(),
+        TxnRequest::unconditional([Op::Range(RangeRequest {
+            sort_target: 99,
+            ..RangeRequest::key("a")
+        })])
+        .into(),
     ];
     for command in unknown {
         assert!(matches!(check_command(&command), Err(StoreError::Invalid(_))));
@@ -440,9 +435,8 @@ fn failed_commit_publishes_nothing() {
 
 #[test]
 fn unknown_state_format_is_rejected() {
-    let rig = Rig::new();
-    let entry = Entry { term: 1, index: 1, command: None };
-    rig.machine.apply(&[entry], Vec::new()).unwrap();
+    let mut rig = Rig::new();
+    rig.blank(1);
     let backend = rig.machine.backend().clone();
     // Field 1 of the counters is the format.
     let ops = vec![(Keyspace::Meta, "machine/counters".into(), Some(Bytes::from_static(&[8, 99])))];
@@ -455,10 +449,9 @@ fn unknown_state_format_is_rejected() {
 fn watch_batches_are_bounded_in_bytes() {
     let mut rig = Rig::new();
     let value = "x".repeat(1 << 20);
-    let mut last = 0;
     // Overflow the ring buffer, so that the watcher reads from history.
     for _ in 0..24 {
-        last = rig.txn(TxnRequest::put("k", value.clone())).revision;
+        rig.txn(TxnRequest::put("k", value.clone()));
     }
     let range = KeyRange::single("k");
     let request = crate::WatchRequest { range, start_revision: 2, ..Default::default() };
@@ -466,7 +459,7 @@ fn watch_batches_are_bounded_in_bytes() {
     let first = watcher.try_next().unwrap().unwrap();
     assert_eq!(first.events.len(), 4, "4 MiB and no more");
     let mut events = first.events.len();
-    while watcher.progress() < last {
+    while watcher.progress() < rig.machine.revision() {
         events += watcher.try_next().unwrap().unwrap().events.len();
     }
     assert_eq!(events, 24);
@@ -474,10 +467,8 @@ fn watch_batches_are_bounded_in_bytes() {
 
 /// A put nested `levels` transactions deep.
 fn nested(levels: usize) -> TxnRequest {
-    (1..levels).fold(TxnRequest::put("k", "v"), |inner, _| TxnRequest {
-        success: vec![Op::Txn(inner).into()],
-        ..TxnRequest::default()
-    })
+    let nest = |inner, _| TxnRequest::unconditional([Op::Txn(inner)]);
+    (1..levels).fold(TxnRequest::put("k", "v"), nest)
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! Tests of cluster version gates, and of the limit on reads within a transaction.
 #![allow(clippy::unwrap_used)]
 
+use std::io::Write as _;
+
 use prost::Message as _;
 
 use super::codec::COUNTERS_KEY;
 use super::semantics_test::Rig;
 use super::*;
-use crate::backend::View as _;
 use crate::{
     AlarmKind, AlarmRequest, KeyRange, NEWEST_VERSION, Op, OpResult, REQUEST_ID_AGE_MS,
     REQUEST_IDS_KEPT, RegisterRequest, Rejection, TxnRequest,
@@ -19,11 +20,7 @@ fn once(id: u64, time_ms: u64) -> Command {
 
 fn image(rig: &Rig) -> Vec<u8> {
     let mut image = Vec::new();
-    let collect = |chunk: Bytes| {
-        image.extend_from_slice(&chunk);
-        true
-    };
-    rig.machine.image(|_| {}, collect).unwrap();
+    rig.machine.image(|_| {}, |chunk| image.write_all(&chunk).is_ok()).unwrap();
     image
 }
 
@@ -85,14 +82,7 @@ fn request_ids_survive_burst_then_expire() {
 
     let later = NOW + 1 + REQUEST_ID_AGE_MS;
     (2 * kept..3 * kept).for_each(|id| drop(rig.command(once(id, later))));
-    let mut records = 0;
-    let mut count = |_: &[u8], _: &[u8]| {
-        records += 1;
-        std::ops::ControlFlow::Continue(())
-    };
-    let view = rig.machine.backend().view();
-    view.scan(Keyspace::Requests, &[], None, crate::Direction::Forward, &mut count).unwrap();
-    assert_eq!(records, 2 * REQUEST_IDS_KEPT, "the burst has drained");
+    assert_eq!(rig.count(Keyspace::Requests), 2 * REQUEST_IDS_KEPT, "the burst has drained");
 }
 
 #[test]
