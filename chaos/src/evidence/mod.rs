@@ -244,7 +244,7 @@ impl MemberContents {
 }
 
 /// The status that a master reported at one moment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterObservation {
     /// When.
     pub at: Nanos,
@@ -330,7 +330,7 @@ pub enum CheckKind {
 }
 
 /// A write of leader work that a master applied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencedWrite {
     /// Which master applied it.
     pub master: String,
@@ -384,7 +384,7 @@ pub struct PodObservation {
 }
 
 /// A container of a pod.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Container {
     /// Its id.
     pub id: String,

@@ -41,7 +41,7 @@ fn steps_of_windows_add_up() {
         for late_ms in late {
             findings.step(*late_ms, |step| step.expect(*late_ms == 0, String::new));
         }
-        conclude(&cluster::elections::INVARIANT, findings)
+        conclude(&cluster::raft::ELECTIONS, findings)
     };
     let mut sum = window(&[0, STALL_MS]);
     sum.add(window(&[0]), 2);

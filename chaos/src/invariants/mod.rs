@@ -170,15 +170,15 @@ const INVARIANTS: &[Invariant] = &[
     storage::linearizable::TRANSACTIONS,
     storage::linearizable::SETS,
     storage::linearizable::LISTS,
-    storage::acknowledged::INVARIANT,
-    storage::rejected::INVARIANT,
-    watch::ordered::INVARIANT,
-    watch::unique::INVARIANT,
-    watch::reliable::INVARIANT,
-    watch::atomic::INVARIANT,
-    watch::resumable::INVARIANT,
-    watch::bookmarks::INVARIANT,
-    watch::previous::INVARIANT,
+    storage::writes::ACKNOWLEDGED,
+    storage::writes::REJECTED,
+    watch::ORDERED,
+    watch::UNIQUE,
+    watch::RELIABLE,
+    watch::ATOMIC,
+    watch::RESUMABLE,
+    watch::BOOKMARKS,
+    watch::PREVIOUS,
     storage::mvcc::STABLE_READS,
     storage::mvcc::COMPACTION,
     storage::replicas::INVARIANT,
@@ -196,30 +196,30 @@ const INVARIANTS: &[Invariant] = &[
     cluster::operators::MEMBERS,
     cluster::operators::SAFE_SWAPS,
     cluster::operators::STABLE_ROLES,
-    cluster::one_leader::INVARIANT,
-    cluster::elections::INVARIANT,
-    cluster::monotonic::INVARIANT,
-    cluster::fencing::INVARIANT,
+    cluster::raft::ONE_LEADER,
+    cluster::raft::ELECTIONS,
+    cluster::raft::MONOTONIC,
+    cluster::raft::FENCING,
     storage::locks::FENCED,
     storage::locks::LEASES,
-    pods::one_node::INVARIANT,
-    pods::overcommit::INVARIANT,
-    pods::identity::INVARIANT,
-    pods::jobs::INVARIANT,
-    pods::cron::INVARIANT,
+    pods::placement::ONE_NODE,
+    pods::placement::OVERCOMMIT,
+    pods::placement::IDENTITY,
+    pods::batch::JOBS,
+    pods::batch::CRON,
     pods::restarts::INVARIANT,
     pods::traffic::INVARIANT,
     pods::flows::INVARIANT,
-    pods::orphans::INVARIANT,
+    pods::placement::ORPHANS,
     ordinary::UNNOTICED,
     ordinary::EXACTLY_ONCE,
     ordinary::WATCH,
     ordinary::POD_STREAMS,
-    guestbook::rows::INVARIANT,
-    guestbook::directories::INVARIANT,
+    guestbook::database::ROWS,
+    guestbook::database::DIRECTORIES,
     guestbook::outages::INVARIANT,
-    cluster::exits::INVARIANT,
-    cluster::panics::INVARIANT,
+    cluster::processes::EXITS,
+    cluster::processes::PANICS,
     cluster::convergence::INVARIANT,
 ];
 
@@ -274,6 +274,21 @@ fn shortened(mut texts: Vec<String>) -> Vec<String> {
 #[cfg(test)]
 fn violations(invariant: &Invariant, evidence: &Evidence) -> Vec<String> {
     invariant.findings(evidence).violations
+}
+
+/// The running container of the pod `default/UID`.
+#[cfg(test)]
+fn container(uid: &str, node: &str) -> crate::evidence::Container {
+    crate::evidence::Container {
+        id: format!("container-{uid}"),
+        node: node.into(),
+        pod_uid: uid.into(),
+        pod: format!("default/{uid}"),
+        name: "web".into(),
+        started_at: "t1".into(),
+        running: true,
+        stateful: false,
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
 //! Application checkers: the guestbook's data and containers survive faults of whole machines.
 
-pub(super) mod directories;
+pub(super) mod database;
 pub(super) mod outages;
-pub(super) mod rows;

@@ -1,21 +1,8 @@
 use super::INVARIANT;
-use crate::evidence::{Container, Evidence, Outage, PodObservation};
-use crate::invariants::violations;
+use crate::evidence::{Evidence, Outage, PodObservation};
+use crate::invariants::{container, violations};
 
 const EVICTED: &str = "evicted before a replacement was ready";
-
-fn container(pod: &str) -> Container {
-    Container {
-        id: format!("container-{pod}"),
-        node: "m1".into(),
-        pod_uid: pod.into(),
-        pod: format!("default/{pod}"),
-        name: "web".into(),
-        started_at: "t1".into(),
-        running: true,
-        stateful: false,
-    }
-}
 
 fn starting(uid: &str) -> PodObservation {
     PodObservation { uid: uid.into(), owner: Some("web".into()), ..PodObservation::default() }
@@ -31,13 +18,13 @@ fn deleting(uid: &str) -> PodObservation {
 
 /// An outage of m1 that the containers of the pods `a` and `b` outlast, and those of `after` survive.
 fn outage(after: &[&str]) -> Outage {
-    let before = vec![container("a"), container("b")];
+    let before = vec![container("a", "m1"), container("b", "m1")];
     Outage {
         fault: "cut m1 off".into(),
         machine: "m1".into(),
         during: before.clone(),
         before,
-        after: after.iter().map(|pod| container(pod)).collect(),
+        after: after.iter().map(|pod| container(pod, "m1")).collect(),
         revision: 100,
     }
 }
@@ -86,6 +73,6 @@ fn a_restart_is_a_violation_even_if_a_later_step_replaces_the_pod() {
 
 #[test]
 fn a_machine_that_is_cut_off_must_keep_its_containers() {
-    let stopped = Outage { during: vec![container("b")], ..outage(&["b", "c"]) };
+    let stopped = Outage { during: vec![container("b", "m1")], ..outage(&["b", "c"]) };
     expect(stopped, &[ready("c"), deleting("a")], &["while its machine was cut off"]);
 }

@@ -3,16 +3,7 @@ use crate::evidence::{Container, Evidence, SteadyWindow};
 use crate::invariants::{STALL_MS, violations};
 
 fn container(id: &str, started_at: &str, running: bool) -> Container {
-    Container {
-        id: id.into(),
-        node: "n1".into(),
-        pod_uid: "u".into(),
-        pod: "default/web".into(),
-        name: "web".into(),
-        started_at: started_at.into(),
-        running,
-        stateful: false,
-    }
+    Container { id: id.into(), started_at: started_at.into(), running, ..Container::default() }
 }
 
 fn window(after: Vec<Container>) -> Evidence {

@@ -1,8 +1,7 @@
 //! Storage checkers: linearizability, durability, MVCC history, locks and replica consistency.
 
-pub(super) mod acknowledged;
 pub(super) mod linearizable;
 pub(super) mod locks;
 pub(super) mod mvcc;
-pub(super) mod rejected;
 pub(super) mod replicas;
+pub(super) mod writes;

@@ -16,7 +16,7 @@ fn found(invariant: &Invariant, items: &[WatchItem]) -> usize {
 
 #[test]
 fn an_old_event_after_a_newer_one_is_found() {
-    let invariant = &super::ordered::INVARIANT;
+    let invariant = &super::ORDERED;
     assert_eq!(found(invariant, &[change(5, "a", 1), change(5, "b", 2), change(6, "a", 3)]), 0);
     assert_eq!(found(invariant, &[change(6, "a", 1), change(5, "b", 2)]), 1);
     // Before the place where the watch begins (etcd-io/etcd#20221 is the same the other way).
@@ -25,14 +25,14 @@ fn an_old_event_after_a_newer_one_is_found() {
 
 #[test]
 fn an_event_that_comes_twice_is_found() {
-    let invariant = &super::unique::INVARIANT;
+    let invariant = &super::UNIQUE;
     assert_eq!(found(invariant, &[change(5, "a", 1), change(5, "b", 2)]), 0);
     assert_eq!(found(invariant, &[change(5, "a", 1), change(5, "a", 1)]), 1);
 }
 
 #[test]
 fn a_missed_event_is_found() {
-    let invariant = &super::reliable::INVARIANT;
+    let invariant = &super::RELIABLE;
     let write = |revision, key: &str, value| Write { key: key.into(), value, revision };
     let evidence = |acknowledged: Vec<Write>, logs: Vec<WatchLog>| Evidence {
         writes: Writes { acknowledged, ..Writes::default() },
@@ -58,7 +58,7 @@ fn a_missed_event_is_found() {
 
 #[test]
 fn a_split_revision_is_found() {
-    let invariant = &super::atomic::INVARIANT;
+    let invariant = &super::ATOMIC;
     assert_eq!(found(invariant, &[change(5, "a", 1), change(5, "b", 2), change(6, "a", 3)]), 0);
     let between = [change(5, "a", 1), change(6, "a", 3), change(5, "b", 2)];
     assert_eq!(found(invariant, &between), 1);
@@ -70,7 +70,7 @@ fn a_split_revision_is_found() {
 
 #[test]
 fn going_back_in_time_after_a_break_is_found() {
-    let invariant = &super::resumable::INVARIANT;
+    let invariant = &super::RESUMABLE;
     let resumed = |item| [change(5, "a", 1), WatchItem::Resumed(5), item];
     assert_eq!(found(invariant, &resumed(change(6, "a", 2))), 0);
     assert_eq!(found(invariant, &resumed(change(5, "b", 2))), 1);
@@ -79,14 +79,14 @@ fn going_back_in_time_after_a_break_is_found() {
 
 #[test]
 fn a_bookmark_ahead_of_events_is_found() {
-    let invariant = &super::bookmarks::INVARIANT;
+    let invariant = &super::BOOKMARKS;
     assert_eq!(found(invariant, &[WatchItem::Bookmark(5), change(6, "a", 1)]), 0);
     assert_eq!(found(invariant, &[WatchItem::Bookmark(6), change(6, "a", 1)]), 1);
 }
 
 #[test]
 fn a_wrong_previous_value_is_found() {
-    let invariant = &super::previous::INVARIANT;
+    let invariant = &super::PREVIOUS;
     let after = |revision, value, previous| WatchItem::Change {
         revision,
         key: "a".into(),

@@ -1,20 +1,38 @@
-//! CronJob checker: each scheduled time runs once, even under clock skew.
+//! Job and CronJob checkers: each runs exactly as often as it should, even under clock skew.
 
 use std::collections::BTreeSet;
 
 use crate::evidence::Evidence;
 use crate::invariants::{Findings, Invariant};
 
-pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
+pub(in crate::invariants) const JOBS: Invariant = Invariant {
+    name: "jobs are done as often as asked",
+    description: "a completed Job has counted exactly its requested completions, and no \
+                  additional pods succeeded",
+    check: jobs,
+};
+
+fn jobs(evidence: &Evidence, findings: &mut Findings) {
+    for job in &evidence.jobs {
+        findings.expect(job.counted == job.wanted && job.succeeded <= job.wanted, || {
+            format!(
+                "{}: {} completions requested, {} counted, {} pods have succeeded",
+                job.name, job.wanted, job.counted, job.succeeded
+            )
+        });
+    }
+}
+
+pub(in crate::invariants) const CRON: Invariant = Invariant {
     name: "no burst of cron runs",
     description: "a CronJob that is due every minute runs at most once per minute, plus once per \
                   clock jump",
-    check,
+    check: cron,
 };
 
 const MINUTE: u64 = 60_000_000_000;
 
-fn check(evidence: &Evidence, findings: &mut Findings) {
+fn cron(evidence: &Evidence, findings: &mut Findings) {
     let Some(cron) = &evidence.cron else { return };
     let mut seen = BTreeSet::new();
     for time in &cron.scheduled {
@@ -37,5 +55,5 @@ fn check(evidence: &Evidence, findings: &mut Findings) {
 }
 
 #[cfg(test)]
-#[path = "cron_test.rs"]
+#[path = "batch_test.rs"]
 mod tests;

@@ -1,11 +1,21 @@
 use super::*;
-use crate::evidence::CronRuns;
+use crate::evidence::{CronRuns, JobCount};
 use crate::invariants::violations;
+
+#[test]
+fn a_job_that_counts_other_than_asked_or_ran_too_often_is_a_violation() {
+    let check = |counted, succeeded| {
+        let job = JobCount { name: "j".into(), wanted: 3, counted, succeeded };
+        violations(&JOBS, &Evidence { jobs: vec![job], ..Evidence::default() }).len()
+    };
+    assert_eq!((check(3, 3), check(3, 2)), (0, 0), "pods may be gone already");
+    assert_eq!((check(2, 2), check(4, 4), check(3, 4)), (1, 1, 1));
+}
 
 fn runs(minutes: u64, turns: u64, scheduled: &[&str]) -> Vec<String> {
     let scheduled = scheduled.iter().map(|time| (*time).to_owned()).collect();
     let cron = CronRuns { from: MINUTE, until: (minutes + 1) * MINUTE, turns, scheduled };
-    violations(&INVARIANT, &Evidence { cron: Some(cron), ..Evidence::default() })
+    violations(&CRON, &Evidence { cron: Some(cron), ..Evidence::default() })
 }
 
 #[test]
