@@ -97,21 +97,14 @@ impl Etcd {
         &mut self,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> CallOutcome<T> {
-        match timeout(self.request_timeout, call).await {
-            Ok(Ok(response)) => CallOutcome::Done(response.into_inner()),
-            Ok(Err(status)) => {
-                self.move_on();
-                if certainly_refused(&status) {
-                    CallOutcome::Refused(cause(&status))
-                } else {
-                    CallOutcome::Unknown(cause(&status))
-                }
-            }
-            Err(_) => {
-                self.move_on();
-                CallOutcome::Unknown("request timed out".to_owned())
-            }
-        }
+        let failure = match timeout(self.request_timeout, call).await {
+            Ok(Ok(response)) => return CallOutcome::Done(response.into_inner()),
+            Ok(Err(status)) if certainly_refused(&status) => CallOutcome::Refused(cause(&status)),
+            Ok(Err(status)) => CallOutcome::Unknown(cause(&status)),
+            Err(_) => CallOutcome::Unknown("request timed out".to_owned()),
+        };
+        self.move_on();
+        failure
     }
 
     /// Writes one key; answers with the revision. What was certainly not carried out is sent to
@@ -295,16 +288,10 @@ fn cause(status: &Status) -> String {
 
 /// Was the request never sent, or does the server say that it did nothing?
 fn certainly_refused(status: &Status) -> bool {
-    if never_sent(status).is_some() {
-        return true;
-    }
-    matches!(
-        status.code(),
-        Code::InvalidArgument
-            | Code::ResourceExhausted
-            | Code::FailedPrecondition
-            | Code::OutOfRange
-    )
+    use Code::{FailedPrecondition, InvalidArgument, OutOfRange, ResourceExhausted};
+    never_sent(status).is_some()
+        || [InvalidArgument, ResourceExhausted, FailedPrecondition, OutOfRange]
+            .contains(&status.code())
 }
 
 /// A watch that is open.
@@ -330,10 +317,7 @@ impl WatchStream {
     /// # Errors
     /// When the stream breaks or the server ends it.
     pub async fn next(&mut self) -> Result<pb::WatchResponse> {
-        match self.incoming.message().await? {
-            Some(response) => Ok(response),
-            None => bail!("the server closed the watch"),
-        }
+        self.incoming.message().await?.context("the server closed the watch")
     }
 }
 

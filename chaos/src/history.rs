@@ -1,14 +1,16 @@
 //! Operation history: each client request with its response and timestamps. This is the input of
 //! the linearizability checker.
 
-use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Nanoseconds since the beginning of the run.
 pub type Nanos = u64;
+
+pub(crate) fn nanos(duration: Duration) -> Nanos {
+    Nanos::try_from(duration.as_nanos()).unwrap_or(Nanos::MAX)
+}
 
 /// The run's clock: monotonic, shared by all clients of one process.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +26,7 @@ impl Clock {
     /// Now.
     #[must_use]
     pub fn now(&self) -> Nanos {
-        u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        nanos(self.0.elapsed())
     }
 }
 
@@ -43,35 +45,4 @@ pub struct Operation<I, O> {
     pub input: I,
     /// What was answered; `None` exactly when `answered` is.
     pub output: Option<O>,
-}
-
-/// An append-only log of operations, shared by many clients.
-#[derive(Debug)]
-pub struct OperationLog<I, O> {
-    operations: Arc<Mutex<Vec<Operation<I, O>>>>,
-}
-
-impl<I, O> Clone for OperationLog<I, O> {
-    fn clone(&self) -> Self {
-        Self { operations: Arc::clone(&self.operations) }
-    }
-}
-
-impl<I, O> Default for OperationLog<I, O> {
-    fn default() -> Self {
-        Self { operations: Arc::default() }
-    }
-}
-
-impl<I, O> OperationLog<I, O> {
-    /// Adds an operation.
-    pub fn push(&self, operation: Operation<I, O>) {
-        self.operations.lock().push(operation);
-    }
-
-    /// Takes everything out.
-    #[must_use]
-    pub fn take(&self) -> Vec<Operation<I, O>> {
-        std::mem::take(&mut *self.operations.lock())
-    }
 }

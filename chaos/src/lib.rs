@@ -16,7 +16,7 @@ mod interrupt;
 pub mod invariants;
 pub mod linearizability;
 pub mod meter;
-mod objects;
+pub mod objects;
 pub mod plan;
 pub mod report;
 pub mod run;

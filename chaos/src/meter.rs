@@ -1,7 +1,5 @@
 //! Request statistics: throughput, latency and errors per time bucket.
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -45,12 +43,6 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// One that all windows of a run share.
-    #[must_use]
-    pub fn shared() -> Arc<Self> {
-        Arc::default()
-    }
-
     /// Counts one call.
     pub fn count(&self, sent: Nanos, ended: Nanos, kind: CallKind) {
         let mut buckets = self.buckets.lock();
@@ -80,11 +72,15 @@ impl Meter {
     /// All calls so far.
     #[must_use]
     pub fn totals(&self) -> Bucket {
-        self.buckets().into_iter().fold(Bucket::default(), Bucket::and)
+        Bucket::total(&self.buckets.lock())
     }
 }
 
 impl Bucket {
+    pub(crate) fn total(buckets: &[Self]) -> Self {
+        buckets.iter().copied().fold(Self::default(), Self::and)
+    }
+
     /// Both together.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
@@ -102,9 +98,7 @@ impl Bucket {
 #[must_use]
 pub fn coarser(buckets: &[Bucket], most: usize) -> (Vec<Bucket>, u64) {
     let size = buckets.len().div_ceil(most.max(1)).max(1);
-    let sums = buckets
-        .chunks(size)
-        .map(|chunk| chunk.iter().copied().fold(Bucket::default(), Bucket::and));
+    let sums = buckets.chunks(size).map(Bucket::total);
     (sums.collect(), BUCKET_MS * u64::try_from(size).unwrap_or(1))
 }
 

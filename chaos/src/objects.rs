@@ -9,17 +9,22 @@ use quorate_testkit::wait_for;
 use serde_json::Value;
 
 /// Repeats the creation of an object until it exists.
-pub(crate) async fn ensure_created(
+pub async fn ensure_created(
     client: &Client,
     what: &str,
     timeout: Duration,
     object: &Value,
 ) -> Result<()> {
-    let create = async || match client.create(object, &WriteOptions::default()).await {
+    Box::pin(wait_for(what, timeout, async || create_if_absent(client, object).await))
+        .await
+        .map(drop)
+}
+
+pub async fn create_if_absent(client: &Client, object: &Value) -> Result<()> {
+    match client.create(object, &WriteOptions::default()).await {
         Err(error) if !error.is_already_exists() => Err(error.into()),
         _ => Ok(()),
-    };
-    Box::pin(wait_for(what, timeout, create)).await.map(drop)
+    }
 }
 
 /// Deletes an object of the namespace `default`.

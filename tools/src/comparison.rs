@@ -7,6 +7,8 @@ use std::fmt::{self, Display};
 use quorate_metrics::percentile;
 use serde_json::{Value, json};
 
+use crate::driver::Results;
+
 /// One row of the table: a measurement of each system in each round.
 #[derive(Debug)]
 struct Metric<S> {
@@ -36,6 +38,32 @@ pub struct Comparison<S> {
     /// The systems that are measured, with their versions.
     versions: BTreeMap<S, String>,
     metrics: Vec<Metric<S>>,
+}
+
+/// A comparison with the size of its load, as the table's heading and as fields of the JSON.
+#[derive(Debug)]
+pub struct Report<S> {
+    pub heading: String,
+    pub sizes: Vec<(&'static str, usize)>,
+    pub figures: Comparison<S>,
+}
+
+impl<S: Copy + Ord + Display> Results for Report<S> {
+    fn is_empty(&self) -> bool {
+        self.figures.is_empty()
+    }
+
+    fn to_json(&self) -> Value {
+        let mut json = self.figures.to_json();
+        self.sizes.iter().for_each(|&(name, size)| json[name] = size.into());
+        json
+    }
+}
+
+impl<S: Copy + Ord + Display> Display for Report<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}\n\n{}", self.heading, self.figures)
+    }
 }
 
 impl<S: Copy + Ord + Display> Comparison<S> {

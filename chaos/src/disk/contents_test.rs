@@ -9,10 +9,12 @@ fn lose_all(file: &mut Contents) {
     file.crash(Torn::No, &mut StdRng::seed_from_u64(0)).expect("crashed");
 }
 
-fn file() -> (tempfile::TempDir, Contents) {
+fn synced(bytes: &[u8]) -> (tempfile::TempDir, Contents) {
     let dir = tempfile::tempdir().expect("a folder");
-    let contents = Contents::create(&dir.path().join("1")).expect("a file");
-    (dir, contents)
+    let mut file = Contents::create(&dir.path().join("1")).expect("a file");
+    file.write(0, bytes).expect("written");
+    file.sync();
+    (dir, file)
 }
 
 fn text(contents: &Contents) -> String {
@@ -21,9 +23,7 @@ fn text(contents: &Contents) -> String {
 
 #[test]
 fn a_crash_loses_what_was_not_synced_and_nothing_else() {
-    let (_dir, mut file) = file();
-    file.write(0, b"synced").expect("written");
-    file.sync();
+    let (_dir, mut file) = synced(b"synced");
     file.write(6, b" and not").expect("written");
     file.write(0, b"XX").expect("written");
     file.write(1, b"YYY").expect("written");
@@ -34,9 +34,7 @@ fn a_crash_loses_what_was_not_synced_and_nothing_else() {
 
 #[test]
 fn a_truncation_that_was_not_synced_is_undone_even_when_it_was_written_over() {
-    let (_dir, mut file) = file();
-    file.write(0, b"0123456789").expect("written");
-    file.sync();
+    let (_dir, mut file) = synced(b"0123456789");
     file.set_size(3).expect("cut");
     file.write(3, b"abc").expect("written");
     assert_eq!(text(&file), "012abc");
@@ -50,9 +48,7 @@ fn a_truncation_that_was_not_synced_is_undone_even_when_it_was_written_over() {
 
 #[test]
 fn what_a_failed_sync_lost_is_shown_until_the_crash_and_saved_by_no_later_sync() {
-    let (_dir, mut file) = file();
-    file.write(0, b"good").expect("written");
-    file.sync();
+    let (_dir, mut file) = synced(b"good");
     file.write(4, b"doomed").expect("written");
     file.fail_sync();
     file.write(10, b"later").expect("written");
@@ -67,9 +63,7 @@ fn torn(torn: Torn, write: &[u8]) -> (BTreeSet<usize>, BTreeSet<usize>) {
     let whole = [b"kept", write].concat();
     let (mut kept, mut sizes) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..60 {
-        let (_dir, mut file) = file();
-        file.write(0, b"kept").expect("written");
-        file.sync();
+        let (_dir, mut file) = synced(b"kept");
         file.write(4, write).expect("written");
         file.crash(torn, &mut StdRng::seed_from_u64(seed)).expect("crashed");
         let text = text(&file);

@@ -96,10 +96,7 @@ impl FuseDisk {
             return Err(Errno::EIO);
         }
         let mut tree = self.tree();
-        let size = match &tree.node(number)?.kind {
-            Kind::File(contents) => contents.size(),
-            Kind::Directory { .. } => return Err(Errno::EISDIR),
-        };
+        let size = tree.contents(number)?.size();
         self.reserve_space((offset + data.len() as u64).saturating_sub(size))?;
         tree.write(number, offset, data)
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use fuser::{BackgroundSession, Config, MountOption};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::Rng;
 
 use crate::plan::Torn;
@@ -102,24 +102,20 @@ impl Disk {
         Ok(Self { at: at.to_owned(), shared, session: Some(session), _dir: dir })
     }
 
-    fn tree(&self) -> MutexGuard<'_, Tree> {
-        self.shared.tree.lock()
-    }
-
     /// The power fails. Nobody may have files open any more. What was not synced is gone, but for
     /// what `torn` leaves of it.
     pub fn crash(&self, torn: Torn, random: &mut impl Rng) -> Result<()> {
-        Ok(self.tree().crash(torn, random)?)
+        Ok(self.shared.tree.lock().crash(torn, random)?)
     }
 
     /// Everything that was written is on the disk, as after a while on a machine that runs.
     pub fn sync_all(&self) {
-        self.tree().sync_all();
+        self.shared.tree.lock().sync_all();
     }
 
     /// Flips one bit in a file of a database; says where. `None` when there is no such file.
     pub fn flip_bit(&self, random: &mut impl Rng) -> Result<Option<String>> {
-        Ok(self.tree().flip_bit(random)?)
+        Ok(self.shared.tree.lock().flip_bit(random)?)
     }
 
     /// Number of syncs so far.

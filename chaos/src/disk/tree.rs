@@ -29,6 +29,15 @@ pub(super) struct Node {
     opens: u32,
 }
 
+impl Node {
+    fn sync(&mut self) {
+        match &mut self.kind {
+            Kind::File(contents) => contents.sync(),
+            Kind::Directory { now, on_disk } => on_disk.clone_from(now),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum Kind {
     File(Contents),
@@ -116,7 +125,7 @@ impl Tree {
         self.nodes.get_mut(&number).ok_or(Errno::ENOENT)
     }
 
-    fn contents(&mut self, number: u64) -> Result<&mut Contents> {
+    pub(super) fn contents(&mut self, number: u64) -> Result<&mut Contents> {
         match &mut self.node_mut(number)?.kind {
             Kind::File(contents) => Ok(contents),
             Kind::Directory { .. } => Err(Errno::EISDIR),
@@ -143,11 +152,12 @@ impl Tree {
 
     /// By how many names a node is known.
     pub(super) fn links(&self, number: u64) -> u32 {
-        let names = self.nodes.values().filter_map(|node| match &node.kind {
-            Kind::Directory { now, .. } => Some(now.values()),
-            Kind::File(_) => None,
-        });
-        u32::try_from(names.flatten().filter(|named| **named == number).count()).unwrap_or(1)
+        u32::try_from(self.entries().filter(|(_, named)| **named == number).count()).unwrap_or(1)
+    }
+
+    /// The entries of all directories, as programs see them.
+    fn entries(&self) -> impl Iterator<Item = (&OsString, &u64)> {
+        self.nodes.keys().filter_map(|number| self.names(*number).ok()).flatten()
     }
 
     /// Bytes of all files.
@@ -255,10 +265,7 @@ impl Tree {
 
     /// Bytes of a file, or names of a directory, as they are now, are on the disk.
     pub(super) fn sync(&mut self, number: u64) -> Result<()> {
-        match &mut self.node_mut(number)?.kind {
-            Kind::File(contents) => contents.sync(),
-            Kind::Directory { now, on_disk } => on_disk.clone_from(now),
-        }
+        self.node_mut(number)?.sync();
         if self.durability == NameDurability::WithFile {
             self.sync_name(number);
         }
@@ -293,12 +300,7 @@ impl Tree {
 
     /// Everything is on the disk.
     pub(super) fn sync_all(&mut self) {
-        for node in self.nodes.values_mut() {
-            match &mut node.kind {
-                Kind::File(contents) => contents.sync(),
-                Kind::Directory { now, on_disk } => on_disk.clone_from(now),
-            }
-        }
+        self.nodes.values_mut().for_each(Node::sync);
         self.collect();
     }
 
@@ -325,12 +327,8 @@ impl Tree {
     /// Flips a bit in one of the larger files; says which.
     pub(super) fn flip_bit(&mut self, random: &mut impl Rng) -> io::Result<Option<String>> {
         use rand::seq::IteratorRandom as _;
-        let names = self.nodes.values().filter_map(|node| match &node.kind {
-            Kind::Directory { now, .. } => Some(now.iter()),
-            Kind::File(_) => None,
-        });
-        let files: BTreeMap<u64, OsString> = names
-            .flatten()
+        let files: BTreeMap<u64, OsString> = self
+            .entries()
             .filter(|(name, _)| is_data(name))
             .map(|(name, number)| (*number, name.clone()))
             .collect();

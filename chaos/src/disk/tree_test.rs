@@ -7,11 +7,7 @@ fn lose_all(tree: &mut Tree) {
     tree.crash(Torn::No, &mut StdRng::seed_from_u64(0)).expect("crashed");
 }
 
-fn tree() -> (tempfile::TempDir, Tree) {
-    tree_with(NameDurability::WithDirectory)
-}
-
-fn tree_with(names: NameDurability) -> (tempfile::TempDir, Tree) {
+fn tree(names: NameDurability) -> (tempfile::TempDir, Tree) {
     let dir = tempfile::tempdir().expect("a folder");
     let tree = Tree::new(dir.path(), names).expect("a tree");
     (dir, tree)
@@ -24,7 +20,7 @@ fn names(tree: &Tree, number: u64) -> Vec<String> {
 
 #[test]
 fn a_name_is_on_the_disk_when_its_directory_was_synced() {
-    let (_dir, mut tree) = tree();
+    let (_dir, mut tree) = tree(NameDurability::WithDirectory);
     let file = tree.create(ROOT, "kept".as_ref(), 0o644).expect("created");
     tree.write(file, 0, b"text").expect("written");
     tree.sync(ROOT).expect("synced");
@@ -38,7 +34,7 @@ fn a_name_is_on_the_disk_when_its_directory_was_synced() {
 
 #[test]
 fn a_rename_and_a_removal_are_undone_with_everything_below() {
-    let (dir, mut tree) = tree();
+    let (dir, mut tree) = tree(NameDurability::WithDirectory);
     let old = tree.make_directory(ROOT, "old".as_ref(), 0o755).expect("made");
     let file = tree.create(old, "f".as_ref(), 0o644).expect("created");
     tree.write(file, 0, b"text").expect("written");
@@ -56,7 +52,7 @@ fn a_rename_and_a_removal_are_undone_with_everything_below() {
 
 #[test]
 fn a_file_lives_while_it_is_open_and_under_each_of_its_names() {
-    let (_dir, mut tree) = tree();
+    let (_dir, mut tree) = tree(NameDurability::WithDirectory);
     let file = tree.create(ROOT, "one".as_ref(), 0o644).expect("created");
     tree.link(file, ROOT, "two".as_ref()).expect("linked");
     assert_eq!(tree.links(file), 2);
@@ -71,7 +67,7 @@ fn a_file_lives_while_it_is_open_and_under_each_of_its_names() {
 
 #[test]
 fn where_a_file_is_synced_with_its_names_those_above_and_renames_are_too() {
-    let (_dir, mut tree) = tree_with(NameDurability::WithFile);
+    let (_dir, mut tree) = tree(NameDurability::WithFile);
     let log = tree.make_directory(ROOT, "log".as_ref(), 0o755).expect("made");
     let file = tree.create(log, "1.tmp".as_ref(), 0o644).expect("created");
     tree.create(log, "2".as_ref(), 0o644).expect("created");

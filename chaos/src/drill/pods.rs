@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorate_client::{Client, Difference, WatchOptions};
 use quorate_objects::{Selector, Typed, pod};
 use tokio_util::task::AbortOnDropHandle;
@@ -122,10 +122,6 @@ impl Pods {
         Ok((pods, AbortOnDropHandle::new(task)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PodView>> {
-        self.0.lock()
-    }
-
     fn apply(&self, change: Difference, now: Nanos) {
         let (object, exists) = match change {
             Difference::Added(object) | Difference::Modified(object) => (object, true),
@@ -134,7 +130,7 @@ impl Pods {
         };
         let Ok(pod) = object.typed::<Pod>() else { return };
         let serves = exists && pod::is_ready(&pod) && !pod::is_deleting(&pod);
-        let (mut all, mut view) = (self.lock(), PodView::of(&pod));
+        let (mut all, mut view) = (self.0.lock(), PodView::of(&pod));
         let old = all.remove(&view.uid).unwrap_or_default();
         view.serving = old.serving;
         // A quick restart may show only in the count.
@@ -153,12 +149,12 @@ impl Pods {
 
     /// All that were seen, including deleted ones.
     pub fn all(&self) -> Vec<PodView> {
-        self.lock().values().cloned().collect()
+        self.0.lock().values().cloned().collect()
     }
 
     /// The matching pods that serve now, by name.
     pub fn serving(&self, selector: &Selector) -> Vec<PodView> {
-        let all = self.lock();
+        let all = self.0.lock();
         let mut found: Vec<_> = all
             .values()
             .filter(|it| it.serves() && selector.matches(&it.labels))
@@ -169,13 +165,13 @@ impl Pods {
     }
 
     pub fn count_serving(&self) -> usize {
-        self.lock().values().filter(|pod| pod.serves()).count()
+        self.0.lock().values().filter(|pod| pod.serves()).count()
     }
 
     /// The number of serving pods after each change.
     pub fn history(&self) -> Vec<(Nanos, usize)> {
         let mut changes = BTreeMap::<Nanos, isize>::new();
-        for (from, until) in self.lock().values().flat_map(|pod| &pod.serving) {
+        for (from, until) in self.0.lock().values().flat_map(|pod| &pod.serving) {
             *changes.entry(*from).or_default() += 1;
             until.inspect(|until| *changes.entry(*until).or_default() -= 1);
         }

@@ -97,14 +97,6 @@ impl Prober {
         self.tally.lock()
     }
 
-    fn entry(&self) -> MutexGuard<'_, Option<Entry>> {
-        self.entry.lock()
-    }
-
-    fn http(&self) -> MutexGuard<'_, reqwest::Client> {
-        self.http.lock()
-    }
-
     /// Chooses the way into the probe's Service. Like a load balancer outside the cluster, it avoids
     /// the nodes that are about to be cut off.
     pub async fn aim(
@@ -141,16 +133,16 @@ impl Prober {
         let entry =
             entries.iter().find(|entry| !avoid.contains(&entry.address.ip())).or(entries.first());
         if let Some(Entry { address, host: Some(host), .. }) = entry {
-            *self.http() = http_builder(&self.probe)?.resolve(host, *address).build()?;
+            *self.http.lock() = http_builder(&self.probe)?.resolve(host, *address).build()?;
         }
-        *self.entry() = entry.cloned();
+        *self.entry.lock() = entry.cloned();
         Ok(())
     }
 
     /// What it requests, without credentials.
     pub fn destination(&self) -> String {
         let Probe { http, tcp, command, .. } = &self.probe;
-        let is_internal = self.entry().as_ref().is_some_and(|entry| entry.is_cluster_ip);
+        let is_internal = self.entry.lock().as_ref().is_some_and(|entry| entry.is_cluster_ip);
         let note = if is_internal { ", a ClusterIP that only nodes reach" } else { "" };
         if let Some(url) = http.as_ref().and_then(|http| reqwest::Url::parse(&self.url(http)).ok())
         {
@@ -181,12 +173,12 @@ impl Prober {
     fn address(&self) -> String {
         let given = self.probe.tcp.as_ref().and_then(|tcp| tcp.address.clone());
         given
-            .or_else(|| self.entry().as_ref().map(|entry| entry.address.to_string()))
+            .or_else(|| self.entry.lock().as_ref().map(|entry| entry.address.to_string()))
             .unwrap_or_default()
     }
 
     fn url(&self, http: &Http) -> String {
-        let origin = self.entry().as_ref().map(Entry::origin).unwrap_or_default();
+        let origin = self.entry.lock().as_ref().map(Entry::origin).unwrap_or_default();
         let of_service = || format!("{origin}{}", http.path.as_deref().unwrap_or("/"));
         http.url.clone().unwrap_or_else(of_service)
     }
@@ -229,7 +221,7 @@ impl Prober {
     }
 
     async fn get(&self, http: &Http) -> Result<()> {
-        let request = self.http().get(self.url(http));
+        let request = self.http.lock().get(self.url(http));
         let mut response = request.send().await.map_err(reqwest::Error::without_url)?;
         let status = response.status();
         if !http

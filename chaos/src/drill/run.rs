@@ -24,7 +24,7 @@ use super::pods::Pods;
 use super::probe::{Environment, Prober};
 use super::stop::{self, HEAL_TIMEOUT, POLL_INTERVAL};
 use crate::faults::InjectedFault;
-use crate::history::{Clock, Nanos};
+use crate::history::{Clock, Nanos, nanos};
 use crate::invariants::{Outcome, Verdict};
 use crate::plan::Plan;
 use crate::report::{DrillReport, LeaderTerm, Report};
@@ -166,13 +166,7 @@ impl Drill {
     }
 
     pub async fn run(mut self, cancel: &CancellationToken) -> Report {
-        let plan = Plan {
-            seed: self.chooser.seed,
-            service_flows: false,
-            ordinary_clients: false,
-            lasting_faults: false,
-            steps: Vec::new(),
-        };
+        let plan = Plan { seed: self.chooser.seed, ..Plan::default() };
         let mut report = Report::new(plan, Vec::new(), Vec::new());
         let mut details = DrillReport::new(self.id(), self.target(), self.clock.now());
         let leaders = Arc::new(Mutex::new(Vec::new()));
@@ -490,10 +484,6 @@ impl Drill {
             .chain([verdict("recovery", promise, outcome, checked)])
             .collect()
     }
-}
-
-fn nanos(duration: Duration) -> Nanos {
-    Nanos::try_from(duration.as_nanos()).unwrap_or(Nanos::MAX)
 }
 
 /// A step's fault with its strength and duration.

@@ -166,7 +166,7 @@ async fn series(
         sleep(Duration::from_millis(pause)).await;
         let leader = system.leader().await?;
         let moment = probe.begin();
-        system.inject(&leader, how).await?;
+        system.inject(&leader, how)?;
         let what = format!("{} after {} of {leader}", system.name(), how.name());
         let (seen, _) = wait_for(&what, WAIT_TIMEOUT, async || {
             probe.seen(moment).context("clients are not served yet")

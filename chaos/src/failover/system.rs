@@ -114,27 +114,23 @@ impl System {
         .map(drop)
     }
 
-    pub(super) async fn inject(&self, name: &str, how: FailureMode) -> Result<()> {
+    pub(super) fn inject(&self, name: &str, how: FailureMode) -> Result<()> {
         match how {
-            FailureMode::Kill => self.signal(name, Signal::SIGKILL),
-            FailureMode::Terminate => self.signal(name, Signal::SIGTERM),
-            FailureMode::Freeze => self.signal(name, Signal::SIGSTOP),
-            FailureMode::Cut => {
-                self.cut(name, Rule { cut: true, ..Rule::default() });
-                Ok(())
-            }
+            FailureMode::Kill => self.signal(name, Signal::SIGKILL)?,
+            FailureMode::Terminate => self.signal(name, Signal::SIGTERM)?,
+            FailureMode::Freeze => self.signal(name, Signal::SIGSTOP)?,
+            FailureMode::Cut => self.cut(name, Rule { cut: true, ..Rule::default() }),
         }
+        Ok(())
     }
 
     pub(super) async fn heal(&mut self, name: &str, how: FailureMode) -> Result<()> {
         match how {
-            FailureMode::Kill | FailureMode::Terminate => self.start_again(name).await,
-            FailureMode::Freeze => self.signal(name, Signal::SIGCONT),
-            FailureMode::Cut => {
-                self.cut(name, Rule::default());
-                Ok(())
-            }
+            FailureMode::Kill | FailureMode::Terminate => self.start_again(name).await?,
+            FailureMode::Freeze => self.signal(name, Signal::SIGCONT)?,
+            FailureMode::Cut => self.cut(name, Rule::default()),
         }
+        Ok(())
     }
 
     fn signal(&self, name: &str, signal: Signal) -> Result<()> {

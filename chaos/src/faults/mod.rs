@@ -25,7 +25,7 @@ use crate::workload::History;
 use operators::Undo;
 
 /// The record of a fault that was injected, or skipped.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InjectedFault {
     /// What was done.
@@ -289,16 +289,13 @@ async fn disks(
     random: &mut StdRng,
     heals: &mut Vec<Heal>,
 ) -> Result<Vec<String>> {
-    let as_fatal = |disk_fault| (disk_fault, true);
-    let (who, (disk_fault, fatal)) = match fault {
+    let (who, disk_fault) = match fault {
         Fault::PowerCut { who, torn } => return cut_power(target, who, *torn, random, heals).await,
-        Fault::FailSyncs(who) => (who, as_fatal(DiskFault::SyncsFail)),
-        Fault::FailWrites(who) => (who, as_fatal(DiskFault::WritesFail)),
-        Fault::FullDisk { who, room_mb } => {
-            (who, as_fatal(DiskFault::Full { room: room_mb * 1024 * 1024 }))
-        }
+        Fault::FailSyncs(who) => (who, DiskFault::SyncsFail),
+        Fault::FailWrites(who) => (who, DiskFault::WritesFail),
+        Fault::FullDisk { who, room_mb } => (who, DiskFault::Full { room: room_mb * 1024 * 1024 }),
         Fault::SlowDisk { who, delay_ms } => {
-            (who, (DiskFault::SlowSyncs(Duration::from_millis(*delay_ms)), false))
+            (who, DiskFault::SlowSyncs(Duration::from_millis(*delay_ms)))
         }
         other => bail!("{other} is not a disk fault"),
     };
@@ -306,11 +303,11 @@ async fn disks(
     for name in &victims {
         target.inject_disk_fault(name, disk_fault)?;
         heals.push(Heal::Disk(name.clone()));
-        if fatal {
-            // It ends by itself; and what it was told is lost is really lost.
-            let lost = matches!(fault, Fault::FailSyncs(_));
-            let (with, without) = (Heal::StartAfterCrash, Heal::StartIfExited);
-            heals.push(if lost { with(name.clone()) } else { without(name.clone()) });
+        // It ends by itself; and what it was told is lost is really lost.
+        match disk_fault {
+            DiskFault::SlowSyncs(_) => {}
+            DiskFault::SyncsFail => heals.push(Heal::StartAfterCrash(name.clone())),
+            _ => heals.push(Heal::StartIfExited(name.clone())),
         }
     }
     Ok(victims)
@@ -323,11 +320,7 @@ async fn cut_power(
     random: &mut StdRng,
     heals: &mut Vec<Heal>,
 ) -> Result<Vec<String>> {
-    let victims = target.resolve(who, random).await?;
-    for name in &victims {
-        heals.push(Heal::Start(name.clone()));
-        target.cluster().signal(name, Signal::SIGKILL)?;
-    }
+    let victims = signal(target, who, Signal::SIGKILL, random, heals).await?;
     for name in &victims {
         target.cluster().wait_exited(name).await?;
         target.crash_disk(name, torn, random)?;

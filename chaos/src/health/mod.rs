@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::evidence::health::{Calm, Healed, HealthHistory, LastingFault, Reported, VerdictSample};
-use crate::history::{Clock, Nanos};
+use crate::history::{Clock, Nanos, nanos};
 use crate::objects::ensure_created;
 pub use effect::Effect;
 use effect::NAMING_TIMEOUT;
@@ -168,7 +168,7 @@ impl HealthRecorder {
     }
 
     fn time_in(&self, duration: Duration) -> Nanos {
-        self.clock.now().saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
+        self.clock.now().saturating_add(nanos(duration))
     }
 }
 

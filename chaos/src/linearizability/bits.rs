@@ -13,13 +13,8 @@ impl Bits {
         self.0[index / 64] >> (index % 64) & 1 == 1
     }
 
-    pub(super) fn set(&mut self, index: usize, value: bool) {
-        let bit = 1 << (index % 64);
-        if value {
-            self.0[index / 64] |= bit;
-        } else {
-            self.0[index / 64] &= !bit;
-        }
+    pub(super) fn insert(&mut self, index: usize) {
+        self.0[index / 64] |= 1 << (index % 64);
     }
 
     pub(super) fn is_subset_of(&self, other: &Self) -> bool {

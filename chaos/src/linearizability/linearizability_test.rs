@@ -3,6 +3,7 @@ use std::collections::{BTreeSet, HashMap};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::RegisterOutput::{Deleted, Mismatch, Missing, Written};
 use super::*;
 
 fn op<I, O>(client: u32, sent: Nanos, answered: Nanos, input: I, output: O) -> Operation<I, O> {
@@ -37,6 +38,11 @@ fn nothing() -> RegisterOutput {
     RegisterOutput::Found(None)
 }
 
+/// Client 1 creates the value 1 at revision 2, between the times 0 and 10.
+fn created() -> Op<Registers> {
+    op(1, 0, 10, create(1), Written(2))
+}
+
 fn good<M: Model>(history: &[Op<M>]) {
     let finding = check::<M>(history, Budget::default());
     assert_eq!(finding.violations, Vec::<String>::new());
@@ -52,9 +58,8 @@ fn bad<M: Model>(history: &[Op<M>]) -> String {
 
 #[test]
 fn what_overlaps_may_be_seen_or_not() {
-    use RegisterOutput::Written;
     good::<Registers>(&[
-        op(1, 0, 10, create(1), Written(2)),
+        created(),
         op(2, 11, 30, write(2), Written(3)),
         op(3, 12, 14, read(), found(1, 2)),
         op(3, 15, 29, read(), found(2, 3)),
@@ -63,9 +68,8 @@ fn what_overlaps_may_be_seen_or_not() {
 
 #[test]
 fn a_stale_read_is_found() {
-    use RegisterOutput::Written;
     let text = bad::<Registers>(&[
-        op(1, 0, 10, create(1), Written(2)),
+        created(),
         op(2, 11, 20, write(2), Written(3)),
         op(3, 21, 22, read(), found(1, 2)),
     ]);
@@ -74,9 +78,8 @@ fn a_stale_read_is_found() {
 
 #[test]
 fn a_read_that_goes_back_is_found() {
-    use RegisterOutput::Written;
     bad::<Registers>(&[
-        op(1, 0, 10, create(1), Written(2)),
+        created(),
         op(2, 11, 40, write(2), Written(3)),
         op(3, 12, 14, read(), found(2, 3)),
         op(4, 15, 20, read(), found(1, 2)),
@@ -85,58 +88,53 @@ fn a_read_that_goes_back_is_found() {
 
 #[test]
 fn a_lost_acknowledged_write_is_found() {
-    use RegisterOutput::Written;
     bad::<Registers>(&[
-        op(1, 0, 10, create(1), Written(2)),
+        created(),
         op(1, 11, 20, write(2), Written(3)),
         op(1, 21, 22, write(3), Written(3)),
     ]);
-    bad::<Registers>(&[op(1, 0, 10, create(1), Written(2)), op(2, 11, 12, read(), nothing())]);
+    bad::<Registers>(&[created(), op(2, 11, 12, read(), nothing())]);
 }
 
 #[test]
 fn a_lost_answer_may_take_effect_late_or_never() {
-    use RegisterOutput::Written;
-    let first = op(1, 0, 10, create(1), Written(2));
-    good::<Registers>(&[first.clone(), lost(2, 11, write(2)), op(3, 50, 60, read(), found(1, 2))]);
+    good::<Registers>(&[created(), lost(2, 11, write(2)), op(3, 50, 60, read(), found(1, 2))]);
     good::<Registers>(&[
-        first.clone(),
+        created(),
         lost(2, 11, write(2)),
         op(3, 50, 60, read(), found(1, 2)),
         op(3, 70, 80, read(), found(2, 9)),
     ]);
     // But only once.
     bad::<Registers>(&[
-        first.clone(),
+        created(),
         lost(2, 11, write(2)),
         op(3, 50, 60, read(), found(2, 3)),
         op(1, 70, 80, write(3), Written(4)),
         op(3, 90, 95, read(), found(2, 5)),
     ]);
     // And not before it was sent.
-    bad::<Registers>(&[first, op(3, 50, 60, read(), found(2, 9)), lost(2, 61, write(2))]);
+    bad::<Registers>(&[created(), op(3, 50, 60, read(), found(2, 9)), lost(2, 61, write(2))]);
 }
 
 #[test]
 fn compare_and_set_is_atomic() {
-    use RegisterOutput::{Mismatch, Written};
-    let first = op(1, 0, 10, create(1), Written(2));
     good::<Registers>(&[
-        first.clone(),
+        created(),
         op(1, 11, 20, cas(2, 2), Written(3)),
         op(2, 11, 20, cas(2, 3), Mismatch),
     ]);
     // Two winners from one revision.
     bad::<Registers>(&[
-        first.clone(),
+        created(),
         op(1, 11, 20, cas(2, 2), Written(3)),
         op(2, 11, 20, cas(2, 3), Written(4)),
     ]);
     // A loser without a winner.
-    bad::<Registers>(&[first.clone(), op(1, 11, 20, cas(2, 2), Mismatch)]);
+    bad::<Registers>(&[created(), op(1, 11, 20, cas(2, 2), Mismatch)]);
     // The winner's answer was lost.
     good::<Registers>(&[
-        first,
+        created(),
         lost(1, 11, cas(2, 2)),
         op(2, 12, 20, cas(2, 3), Mismatch),
         op(2, 21, 22, read(), found(2, 3)),
@@ -145,7 +143,6 @@ fn compare_and_set_is_atomic() {
 
 #[test]
 fn deleted_registers_are_empty_until_written() {
-    use RegisterOutput::{Deleted, Missing, Written};
     let delete = || RegisterInput::Delete { key: "k".into() };
     good::<Registers>(&[
         op(1, 0, 1, create(1), Written(2)),
@@ -162,7 +159,6 @@ fn deleted_registers_are_empty_until_written() {
 
 #[test]
 fn an_update_brings_nothing_back() {
-    use RegisterOutput::{Deleted, Missing, Written};
     let deleted = || {
         let delete = RegisterInput::Delete { key: "k".into() };
         vec![op(1, 0, 1, create(1), Written(2)), op(1, 2, 3, delete, Deleted)]
@@ -187,13 +183,12 @@ fn an_update_brings_nothing_back() {
 
 #[test]
 fn only_one_of_two_creations_wins() {
-    use RegisterOutput::{Mismatch, Written};
     good::<Registers>(&[
-        op(1, 0, 10, create(1), Written(2)),
+        created(),
         op(2, 0, 10, create(2), Mismatch),
         op(2, 11, 12, read(), found(1, 2)),
     ]);
-    bad::<Registers>(&[op(1, 0, 10, create(1), Written(2)), op(2, 0, 10, create(2), Written(3))]);
+    bad::<Registers>(&[created(), op(2, 0, 10, create(2), Written(3))]);
     bad::<Registers>(&[op(1, 0, 10, create(1), Mismatch)]);
 }
 
@@ -203,8 +198,8 @@ fn keys_are_judged_apart() {
     let read_of = |key: &str| RegisterInput::Read { key: key.into() };
     let finding = check::<Registers>(
         &[
-            op(1, 0, 1, on("a", 1), RegisterOutput::Written(2)),
-            op(1, 2, 3, on("b", 2), RegisterOutput::Written(3)),
+            op(1, 0, 1, on("a", 1), Written(2)),
+            op(1, 2, 3, on("b", 2), Written(3)),
             op(1, 4, 5, read_of("a"), found(1, 2)),
             op(1, 6, 7, read_of("b"), nothing()),
         ],
@@ -290,10 +285,9 @@ fn lists_keep_their_order() {
 #[test]
 fn running_out_of_budget_is_said_and_is_no_verdict() {
     // Many concurrent writes and a read that nothing explains: every order must be tried.
-    let mut history: Vec<_> = (2..=14_u64)
-        .map(|n| op(n as u32, 0, 1000, write(n), RegisterOutput::Written(n + 1)))
-        .collect();
-    history.push(op(1, 0, 1000, create(1), RegisterOutput::Written(2)));
+    let mut history: Vec<_> =
+        (2..=14_u64).map(|n| op(n as u32, 0, 1000, write(n), Written(n + 1))).collect();
+    history.push(op(1, 0, 1000, create(1), Written(2)));
     history.push(op(99, 0, 1000, read(), found(77, 5)));
     let small = Budget { configurations: 10, ..Budget::default() };
     let finding = check::<Registers>(&history, small);
@@ -304,8 +298,8 @@ fn running_out_of_budget_is_said_and_is_no_verdict() {
 #[test]
 fn dozens_of_lost_answers_do_not_make_a_bad_history_undecidable() {
     let mut history: Vec<_> = (100..140).map(|n| lost(n as u32, n, write(n))).collect();
-    history.push(op(1, 200, 210, create(1), RegisterOutput::Written(200)));
-    history.push(op(1, 220, 230, write(2), RegisterOutput::Written(300)));
+    history.push(op(1, 200, 210, create(1), Written(200)));
+    history.push(op(1, 220, 230, write(2), Written(300)));
     history.push(op(1, 240, 250, read(), found(1, 200)));
     bad::<Registers>(&history);
 }
@@ -336,7 +330,7 @@ fn simulated(seed: u64, corrupt: bool) -> Option<Vec<Op<Registers>>> {
                 let input = if state.is_none() { create(step) } else { write(step) };
                 state = Some(next);
                 older.push((next, answered));
-                (input, RegisterOutput::Written(next.revision))
+                (input, Written(next.revision))
             }
             1 if state.is_some() => {
                 let expected = current - u64::from(random.random_bool(0.3));
@@ -344,9 +338,9 @@ fn simulated(seed: u64, corrupt: bool) -> Option<Vec<Op<Registers>>> {
                     let next = Versioned { value: step, revision: current + 1 };
                     state = Some(next);
                     older.push((next, answered));
-                    (cas(expected, step), RegisterOutput::Written(next.revision))
+                    (cas(expected, step), Written(next.revision))
                 } else {
-                    (cas(expected, step), RegisterOutput::Mismatch)
+                    (cas(expected, step), Mismatch)
                 }
             }
             _ => {

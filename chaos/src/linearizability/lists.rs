@@ -45,10 +45,6 @@ impl Model for Lists {
         list.clone()
     }
 
-    fn initial() -> Vec<u64> {
-        Vec::new()
-    }
-
     fn step(state: &Vec<u64>, input: &ListInput, output: Option<&ListOutput>) -> Option<Vec<u64>> {
         match (input, output) {
             (ListInput::Append { element, .. }, None | Some(ListOutput::Done)) => {

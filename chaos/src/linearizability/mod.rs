@@ -31,16 +31,13 @@ pub trait Model {
     type Input: Clone + Debug;
     /// What can be answered.
     type Output: Clone + Debug;
-    /// The state between two operations.
-    type State: Clone + Eq + Hash + Debug;
+    /// The state between two operations. The default is that before all of them.
+    type State: Clone + Default + Eq + Hash + Debug;
     /// Names an independent part of the state; each is judged alone.
     type Part: Clone + Ord + Debug;
 
     /// Which part an operation works on.
     fn part(input: &Self::Input) -> Self::Part;
-
-    /// The state before everything.
-    fn initial() -> Self::State;
 
     /// The state after the operation, or `None` when it cannot have this output in this state.
     /// Without an output (the outcome is unknown) any output that is possible will do.
@@ -147,14 +144,14 @@ impl<'h, M: Model> Search<'h, M> {
             used: Bits::new(open.len()),
             left: known.len(),
             first: 0,
-            state: M::initial(),
+            state: M::State::default(),
         };
         Self {
             queue: VecDeque::from([node]),
             seen: HashMap::new(),
             budget,
             looked_at: 0,
-            furthest: (0, M::initial(), Vec::new()),
+            furthest: (0, M::State::default(), Vec::new()),
             known,
             open,
         }
@@ -196,7 +193,7 @@ impl<'h, M: Model> Search<'h, M> {
             let after = M::step(&node.state, &operation.input, operation.output.as_ref());
             let Some(state) = after else { continue };
             let mut done = node.done.clone();
-            done.set(index, true);
+            done.insert(index);
             let mut first = node.first;
             while first < self.known.len() && done.get(first) {
                 first += 1;
@@ -214,7 +211,7 @@ impl<'h, M: Model> Search<'h, M> {
             let after = M::step(&node.state, &operation.input, None);
             let Some(state) = after.filter(|state| *state != node.state) else { continue };
             let mut used = node.used.clone();
-            used.set(index, true);
+            used.insert(index);
             let next =
                 Node { done: node.done.clone(), used, left: node.left, first: node.first, state };
             if self.is_new(&next) {

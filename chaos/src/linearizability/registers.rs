@@ -94,6 +94,12 @@ pub enum RevisionIs {
     After(u64),
 }
 
+impl Default for RevisionIs {
+    fn default() -> Self {
+        Self::Known(0)
+    }
+}
+
 impl RevisionIs {
     fn least(self) -> u64 {
         match self {
@@ -119,7 +125,7 @@ impl RevisionIs {
 
 /// The register's state. A register that was removed still knows after which revision the next
 /// write must come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RegisterState {
     value: Option<u64>,
     revision: RevisionIs,
@@ -135,23 +141,19 @@ impl Model for Registers {
         input.key().to_owned()
     }
 
-    fn initial() -> RegisterState {
-        RegisterState { value: None, revision: RevisionIs::Known(0) }
-    }
-
     fn step(
         state: &RegisterState,
         input: &RegisterInput,
         output: Option<&RegisterOutput>,
     ) -> Option<RegisterState> {
         match input {
-            RegisterInput::Read { .. } => read(state, output),
-            RegisterInput::Create { value, .. } => create(state, *value, output),
-            RegisterInput::Write { value, .. } => write(state, *value, output),
+            RegisterInput::Read { .. } => state.read(output),
+            RegisterInput::Create { value, .. } => state.create(*value, output),
+            RegisterInput::Write { value, .. } => state.write(*value, output),
             RegisterInput::CompareAndSet { expected, value, .. } => {
-                compare_and_set(state, *expected, *value, output)
+                state.compare_and_set(*expected, *value, output)
             }
-            RegisterInput::Delete { .. } => delete(state, output),
+            RegisterInput::Delete { .. } => state.delete(output),
         }
     }
 
@@ -160,101 +162,87 @@ impl Model for Registers {
     }
 }
 
-fn read(state: &RegisterState, output: Option<&RegisterOutput>) -> Option<RegisterState> {
-    match output {
-        None => Some(*state),
-        Some(RegisterOutput::Found(None)) => state.value.is_none().then_some(*state),
-        Some(RegisterOutput::Found(Some(found))) => {
-            let fits = state.value == Some(found.value) && state.revision.may_be(found.revision);
-            // From now on the revision is known.
-            fits.then_some(RegisterState {
-                value: state.value,
-                revision: RevisionIs::Known(found.revision),
-            })
+impl RegisterState {
+    fn read(self, output: Option<&RegisterOutput>) -> Option<Self> {
+        match output {
+            None => Some(self),
+            Some(RegisterOutput::Found(None)) => self.value.is_none().then_some(self),
+            Some(RegisterOutput::Found(Some(found))) => {
+                let fits = self.value == Some(found.value) && self.revision.may_be(found.revision);
+                // From now on the revision is known.
+                fits.then_some(Self {
+                    value: self.value,
+                    revision: RevisionIs::Known(found.revision),
+                })
+            }
+            Some(_) => None,
         }
-        Some(_) => None,
     }
-}
 
-fn create(
-    state: &RegisterState,
-    value: u64,
-    output: Option<&RegisterOutput>,
-) -> Option<RegisterState> {
-    match output {
-        Some(RegisterOutput::Mismatch) => state.value.is_some().then_some(*state),
-        _ if state.value.is_none() => put(state, value, output),
-        None => Some(*state),
-        Some(_) => None,
+    fn create(self, value: u64, output: Option<&RegisterOutput>) -> Option<Self> {
+        match output {
+            Some(RegisterOutput::Mismatch) => self.value.is_some().then_some(self),
+            _ if self.value.is_none() => self.put(value, output),
+            None => Some(self),
+            Some(_) => None,
+        }
     }
-}
 
-fn write(
-    state: &RegisterState,
-    value: u64,
-    output: Option<&RegisterOutput>,
-) -> Option<RegisterState> {
-    match output {
-        Some(RegisterOutput::Missing) => state.value.is_none().then_some(*state),
-        _ if state.value.is_some() => put(state, value, output),
-        // Without an answer it may have found nothing.
-        None => Some(*state),
-        Some(_) => None,
+    fn write(self, value: u64, output: Option<&RegisterOutput>) -> Option<Self> {
+        match output {
+            Some(RegisterOutput::Missing) => self.value.is_none().then_some(self),
+            _ if self.value.is_some() => self.put(value, output),
+            // Without an answer it may have found nothing.
+            None => Some(self),
+            Some(_) => None,
+        }
     }
-}
 
-/// The value is there now, at the revision of the answer if there is one.
-fn put(
-    state: &RegisterState,
-    value: u64,
-    output: Option<&RegisterOutput>,
-) -> Option<RegisterState> {
-    let revision = match output {
-        None => RevisionIs::After(state.revision.floor()),
-        Some(RegisterOutput::Written(revision)) if *revision > state.revision.least() => {
-            RevisionIs::Known(*revision)
-        }
-        Some(_) => return None,
-    };
-    Some(RegisterState { value: Some(value), revision })
-}
-
-fn compare_and_set(
-    state: &RegisterState,
-    expected: u64,
-    value: u64,
-    output: Option<&RegisterOutput>,
-) -> Option<RegisterState> {
-    let may_match = state.value.is_some() && state.revision.may_be(expected);
-    match output {
-        // Unknown: carried out where it matches; where it does not, it changes nothing.
-        None if may_match => {
-            Some(RegisterState { value: Some(value), revision: RevisionIs::After(expected) })
-        }
-        None => Some(*state),
-        Some(RegisterOutput::Written(revision)) => {
-            (may_match && *revision > expected).then_some(RegisterState {
-                value: Some(value),
-                revision: RevisionIs::Known(*revision),
-            })
-        }
-        Some(RegisterOutput::Mismatch) => {
-            let must_match = state.value.is_some() && state.revision == RevisionIs::Known(expected);
-            (!must_match).then_some(*state)
-        }
-        Some(RegisterOutput::Missing) => state.value.is_none().then_some(*state),
-        Some(_) => None,
+    /// The value is there now, at the revision of the answer if there is one.
+    fn put(self, value: u64, output: Option<&RegisterOutput>) -> Option<Self> {
+        let revision = match output {
+            None => RevisionIs::After(self.revision.floor()),
+            Some(RegisterOutput::Written(revision)) if *revision > self.revision.least() => {
+                RevisionIs::Known(*revision)
+            }
+            Some(_) => return None,
+        };
+        Some(Self { value: Some(value), revision })
     }
-}
 
-fn delete(state: &RegisterState, output: Option<&RegisterOutput>) -> Option<RegisterState> {
-    let removed =
-        RegisterState { value: None, revision: RevisionIs::After(state.revision.floor()) };
-    match output {
-        None if state.value.is_none() => Some(*state),
-        None => Some(removed),
-        Some(RegisterOutput::Deleted) => state.value.is_some().then_some(removed),
-        Some(RegisterOutput::Missing) => state.value.is_none().then_some(*state),
-        Some(_) => None,
+    fn compare_and_set(
+        self,
+        expected: u64,
+        value: u64,
+        output: Option<&RegisterOutput>,
+    ) -> Option<Self> {
+        let may_match = self.value.is_some() && self.revision.may_be(expected);
+        match output {
+            // Unknown: carried out where it matches; where it does not, it changes nothing.
+            None if may_match => {
+                Some(Self { value: Some(value), revision: RevisionIs::After(expected) })
+            }
+            None => Some(self),
+            Some(RegisterOutput::Written(revision)) => (may_match && *revision > expected)
+                .then_some(Self { value: Some(value), revision: RevisionIs::Known(*revision) }),
+            Some(RegisterOutput::Mismatch) => {
+                let must_match =
+                    self.value.is_some() && self.revision == RevisionIs::Known(expected);
+                (!must_match).then_some(self)
+            }
+            Some(RegisterOutput::Missing) => self.value.is_none().then_some(self),
+            Some(_) => None,
+        }
+    }
+
+    fn delete(self, output: Option<&RegisterOutput>) -> Option<Self> {
+        let removed = Self { value: None, revision: RevisionIs::After(self.revision.floor()) };
+        match output {
+            None if self.value.is_none() => Some(self),
+            None => Some(removed),
+            Some(RegisterOutput::Deleted) => self.value.is_some().then_some(removed),
+            Some(RegisterOutput::Missing) => self.value.is_none().then_some(self),
+            Some(_) => None,
+        }
     }
 }

@@ -57,10 +57,6 @@ impl Model for Sets {
         set.clone()
     }
 
-    fn initial() -> BTreeSet<u64> {
-        BTreeSet::new()
-    }
-
     fn step(
         state: &BTreeSet<u64>,
         input: &SetInput,
@@ -68,23 +64,15 @@ impl Model for Sets {
     ) -> Option<BTreeSet<u64>> {
         let mut after = state.clone();
         let changed = match input {
-            SetInput::Add { element, .. } => after.insert(*element),
-            SetInput::Remove { element, .. } => after.remove(element),
-            SetInput::Read { .. } => {
-                let fits = match output {
-                    None => true,
-                    Some(SetOutput::Elements(elements)) => elements == state,
-                    Some(_) => false,
-                };
-                return fits.then_some(after);
-            }
+            SetInput::Add { element, .. } => Some(after.insert(*element)),
+            SetInput::Remove { element, .. } => Some(after.remove(element)),
+            SetInput::Read { .. } => None,
         };
-        let fits = match output {
-            None => true,
-            Some(SetOutput::Done) => changed,
-            Some(SetOutput::Unchanged) => !changed,
-            Some(SetOutput::Elements(_)) => false,
-        };
+        let fits = output.is_none_or(|output| match output {
+            SetOutput::Done => changed == Some(true),
+            SetOutput::Unchanged => changed == Some(false),
+            SetOutput::Elements(elements) => changed.is_none() && elements == state,
+        });
         fits.then_some(after)
     }
 

@@ -44,10 +44,6 @@ impl Model for Transactions {
         input.group
     }
 
-    fn initial() -> BTreeMap<u32, u64> {
-        BTreeMap::new()
-    }
-
     fn step(
         state: &BTreeMap<u32, u64>,
         input: &TransactionInput,

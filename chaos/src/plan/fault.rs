@@ -438,6 +438,10 @@ impl Fault {
         }
     }
 
+    pub(super) fn is_possible(&self, capabilities: &Capabilities) -> bool {
+        self.needs().iter().all(|need| capabilities.contains(need))
+    }
+
     /// The machine that a machine fault hits.
     #[must_use]
     pub fn machine(&self) -> Option<&Selector> {

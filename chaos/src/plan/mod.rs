@@ -31,10 +31,10 @@ pub struct Step {
     /// What is broken.
     pub faults: Vec<Fault>,
     /// Milliseconds until it is healed.
-    #[serde(default = "default_hold")]
+    #[serde(default = "default_ms")]
     pub hold_ms: u64,
     /// Milliseconds of quiet after that.
-    #[serde(default = "default_rest")]
+    #[serde(default = "default_ms")]
     pub rest_ms: u64,
 }
 
@@ -125,16 +125,12 @@ fn spares_flows(fault: &Fault) -> bool {
         )
 }
 
-fn default_hold() -> u64 {
-    1_500
-}
-
-fn default_rest() -> u64 {
+fn default_ms() -> u64 {
     1_500
 }
 
 /// A whole schedule.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Plan {
     /// Feeds every choice that the plan leaves open, and the clients' RNG.
@@ -203,7 +199,7 @@ impl Plan {
     pub fn random(seed: u64, steps: usize, capabilities: &Capabilities) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let steps = (0..steps).map(|_| random::step(&mut random, capabilities)).collect();
-        Self { seed, service_flows: false, ordinary_clients: false, lasting_faults: false, steps }
+        Self { seed, steps, ..Self::default() }
     }
 
     /// A schedule by name.
@@ -224,9 +220,8 @@ impl Plan {
     /// When nothing is; names what the cluster lacks, and what gives it.
     pub fn within(mut self, capabilities: &Capabilities) -> Result<Self> {
         let missing = self.missing(capabilities);
-        let possible = |fault: &Fault| fault.needs().iter().all(|need| capabilities.contains(need));
         for step in &mut self.steps {
-            step.faults.retain(possible);
+            step.faults.retain(|fault| fault.is_possible(capabilities));
         }
         self.steps.retain(|step| !step.faults.is_empty());
         ensure!(

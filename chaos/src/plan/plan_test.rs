@@ -5,6 +5,10 @@ fn everything() -> Capabilities {
     Capabilities::from([Processes, Network, Disks, Members, Nodes, Pods, Docker, Clock])
 }
 
+fn refusal(text: &str) -> String {
+    format!("{:#}", Plan::parse(text).expect_err(text))
+}
+
 #[test]
 fn every_scenario_is_a_plan() {
     for (name, _, _) in SCENARIOS {
@@ -34,7 +38,7 @@ fn a_plan_is_written_as_it_is_read() {
 fn names_of_processes_are_allowed_and_mistakes_are_named() {
     let plan = Plan::parse("steps: [{faults: [{kill: m2}], hold-ms: 5}]").expect("a plan");
     assert_eq!(plan.steps[0].faults, [Fault::Kill(Selector::Named("m2".into()))]);
-    assert_eq!((plan.steps[0].hold_ms, plan.steps[0].rest_ms), (5, default_rest()));
+    assert_eq!((plan.steps[0].hold_ms, plan.steps[0].rest_ms), (5, default_ms()));
     for (text, part) in [
         ("steps: []", "at least one"),
         ("steps: [{faults: []}]", "no faults"),
@@ -49,9 +53,12 @@ fn names_of_processes_are_allowed_and_mistakes_are_named() {
         ("steps: [{faults: [{kill-machine: all}]}]", "not one machine"),
         ("steps: [{faults: [{cut-machine: m1}, {cut-machine: m2}]}]", "exactly one"),
         ("steps: [{faults: [{reboot-machine: bind-db}]}, {faults: [drain]}]", "exactly one"),
+        ("steps: [{faults: [{old-disk: m1}, {kill: m2}]}]", "must be the only fault"),
+        ("steps: [{faults: [{old-disk: all}]}]", "one master"),
+        ("steps: [{faults: [{reject: {who: n1}}]}]", "one master"),
         ("service-flows: true\nsteps: [{faults: [{cut-machine: m1}]}]", "service-flows"),
     ] {
-        let error = format!("{:#}", Plan::parse(text).expect_err(text));
+        let error = refusal(text);
         assert!(error.contains(part), "{text}: {error}");
     }
 }
@@ -64,8 +71,7 @@ fn service_flows_are_opt_in_and_exclude_faults_that_stop_pods() {
     assert_eq!(Plan::parse(&json(&plan)).expect("a plan"), plan);
     assert!(!json(&Plan::scenario("kills", 1).expect("a scenario")).contains("service-flows"));
     for fault in ["kill-node", "cut-node", "drain", "delete-pod", "{kill-docker: n1}"] {
-        let text = format!("service-flows: true\nsteps: [{{faults: [{fault}]}}]");
-        let error = Plan::parse(&text).expect_err(fault).to_string();
+        let error = refusal(&format!("service-flows: true\nsteps: [{{faults: [{fault}]}}]"));
         assert!(error.starts_with("service-flows:"), "{error}");
     }
 }
@@ -76,10 +82,8 @@ fn a_plan_keeps_to_what_is_possible() {
         |plan: Plan, capabilities: Capabilities| plan.within(&capabilities).expect("possible");
     let plan = within(Plan::random(7, 200, &everything()), Capabilities::new());
     assert!(plan.steps.iter().flat_map(|s| &s.faults).all(|fault| *fault == Fault::Transfer));
-    let mut masters = everything();
-    masters.remove(&Capability::Nodes);
-    masters.remove(&Capability::Pods);
-    masters.remove(&Capability::Docker);
+    let of_nodes = Capabilities::from([Capability::Nodes, Capability::Pods, Capability::Docker]);
+    let masters = &everything() - &of_nodes;
     let plan = Plan::random(7, 200, &masters);
     let same = within(plan.clone(), masters.clone());
     assert_eq!(same, plan, "it uses what it may, and nothing else");
@@ -143,14 +147,6 @@ fn operators_faults_are_drawn_alone_and_only_on_request() {
     ] {
         assert!(yaml.contains(fault), "{fault}");
     }
-    for (text, part) in [
-        ("steps: [{faults: [{old-disk: m1}, {kill: m2}]}]", "must be the only fault"),
-        ("steps: [{faults: [{old-disk: all}]}]", "one master"),
-        ("steps: [{faults: [{reject: {who: n1}}]}]", "one master"),
-    ] {
-        let error = format!("{:#}", Plan::parse(text).expect_err(text));
-        assert!(error.contains(part), "{text}: {error}");
-    }
 }
 
 #[test]
@@ -165,8 +161,7 @@ fn ordinary_clients_are_opt_in_and_need_master_faults() {
     let random = json(&Plan::random(7, 500, &everything()));
     assert!(!random.contains("ordinary-clients") && !random.contains("stall"));
     for fault in ["kill-agent", "drain", "{stall: {who: n1, run-ms: 60}}", "{old-disk: m1}"] {
-        let text = format!("ordinary-clients: true\nsteps: [{{faults: [{fault}]}}]");
-        let error = Plan::parse(&text).expect_err(fault).to_string();
+        let error = refusal(&format!("ordinary-clients: true\nsteps: [{{faults: [{fault}]}}]"));
         assert!(error.starts_with("ordinary-clients:"), "{error}");
     }
 }
@@ -182,8 +177,7 @@ fn lasting_faults_are_alone_and_always_cause_a_finding() {
         "{damage: {who: m1}}",
         "{cut-machine: m1}",
     ] {
-        let text = format!("lasting-faults: true\nsteps: [{{faults: [{faults}]}}]");
-        let error = Plan::parse(&text).expect_err(faults).to_string();
+        let error = refusal(&format!("lasting-faults: true\nsteps: [{{faults: [{faults}]}}]"));
         assert!(error.starts_with("lasting-faults: step 1"), "{error}");
     }
 }

@@ -41,9 +41,7 @@ pub(super) fn step(random: &mut StdRng, capabilities: &Capabilities) -> Step {
 /// One fault, held long enough that `quorate status` has to notice it.
 fn operators_step(random: &mut StdRng, capabilities: &Capabilities) -> Step {
     let founder = || Selector::Named("m1".to_owned());
-    let direction = *[Direction::Both, Direction::In, Direction::Out]
-        .choose(random)
-        .unwrap_or(&Direction::Both);
+    let direction = pick(random, [Direction::Both, Direction::In, Direction::Out]);
     let mut faults = vec![
         Fault::EmptyDisk { who: founder(), first: true },
         Fault::EmptyDisk { who: founder(), first: false },
@@ -59,7 +57,7 @@ fn operators_step(random: &mut StdRng, capabilities: &Capabilities) -> Step {
         Fault::OtherOptions(one(random)),
         Fault::CutOffBackup(one(random)),
     ];
-    faults.retain(|fault| fault.needs().iter().all(|need| capabilities.contains(need)));
+    faults.retain(|fault| fault.is_possible(capabilities));
     Step {
         faults: faults.choose(random).cloned().into_iter().collect(),
         hold_ms: random.random_range(3_000..10_000),
@@ -85,12 +83,16 @@ fn fault(random: &mut StdRng, capabilities: &Capabilities) -> Fault {
         docker(),
         clocks(random),
     ];
-    let possible = |fault: &Fault| fault.needs().iter().all(|need| capabilities.contains(need));
+    let possible = |fault: &Fault| fault.is_possible(capabilities);
     let mut groups = Vec::from(groups);
     groups.iter_mut().for_each(|group| group.retain(possible));
     groups.retain(|group| !group.is_empty());
     let fault = groups.choose(random).and_then(|group| group.choose(random).cloned());
     fault.unwrap_or(Fault::Transfer)
+}
+
+fn pick<T: Copy, const N: usize>(random: &mut StdRng, choices: [T; N]) -> T {
+    *choices.choose(random).unwrap_or(&choices[0])
 }
 
 fn who(random: &mut StdRng) -> Selector {
@@ -118,12 +120,9 @@ fn processes(random: &mut StdRng) -> Vec<Fault> {
 }
 
 fn network(random: &mut StdRng) -> Vec<Fault> {
-    let from = *[PartitionFrom::Masters, PartitionFrom::Clients, PartitionFrom::Everybody]
-        .choose(random)
-        .unwrap_or(&PartitionFrom::Everybody);
-    let direction = *[Direction::Both, Direction::In, Direction::Out]
-        .choose(random)
-        .unwrap_or(&Direction::Both);
+    let from =
+        pick(random, [PartitionFrom::Masters, PartitionFrom::Clients, PartitionFrom::Everybody]);
+    let direction = pick(random, [Direction::Both, Direction::In, Direction::Out]);
     let delay_ms = random.random_range(5..150);
     let loss = f64::from(random.random_range(0..20_u32)) / 100.0;
     vec![
@@ -168,7 +167,7 @@ fn docker() -> Vec<Fault> {
 
 fn clocks(random: &mut StdRng) -> Vec<Fault> {
     // From what daylight saving and a wrong time zone do, to what a dead battery does.
-    let seconds = *[90, 3_600, 7_200, 86_400].choose(random).unwrap_or(&3_600);
+    let seconds = pick(random, [90, 3_600, 7_200, 86_400]);
     let by_seconds = if random.random_bool(0.5) { seconds } else { -seconds };
     vec![
         Fault::Clock { who: who(random), by_seconds },

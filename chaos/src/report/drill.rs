@@ -82,7 +82,7 @@ impl Report {
 
     /// The last lines of a drill's summary.
     pub(super) fn drill_summary(&self, drill: &DrillReport) -> Vec<String> {
-        let total = self.buckets.iter().copied().fold(Bucket::default(), Bucket::and);
+        let total = Bucket::total(&self.buckets);
         let mut lines: Vec<String> = drill.cause.iter().map(Cause::text).collect();
         lines.extend(self.error.iter().map(|error| format!("The drill did not complete: {error}")));
         lines.push(format!(

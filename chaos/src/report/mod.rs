@@ -26,7 +26,7 @@ const MAX_BUCKETS: usize = 4_000;
 const MAX_CARRIED_OBSERVATIONS: usize = 200;
 
 /// A run, judged.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     /// The seed.
@@ -113,23 +113,8 @@ impl Report {
     /// Of a run that has just begun.
     #[must_use]
     pub fn new(plan: Plan, masters: Vec<String>, nodes: Vec<String>) -> Self {
-        Self {
-            seed: plan.seed,
-            plan,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            masters,
-            nodes,
-            seconds: 0,
-            faults: Vec::new(),
-            buckets: Vec::new(),
-            bucket_ms: 0,
-            windows: 0,
-            interrupted: false,
-            leaders: Vec::new(),
-            error: None,
-            verdicts: Vec::new(),
-            drill: None,
-        }
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        Self { seed: plan.seed, plan, version, masters, nodes, ..Self::default() }
     }
 
     /// Adds what was judged in one window.
@@ -217,9 +202,7 @@ impl Report {
             let why = self.faults.iter().find_map(|fault| fault.skipped.as_deref());
             lines.push(format!("no fault was injected: {}", why.unwrap_or("no step was started")));
         }
-        let answered: u32 = self.buckets.iter().map(|bucket| bucket.answered).sum();
-        let unknown: u32 = self.buckets.iter().map(|bucket| bucket.unknown).sum();
-        let refused: u32 = self.buckets.iter().map(|bucket| bucket.refused).sum();
+        let Bucket { answered, refused, unknown, .. } = Bucket::total(&self.buckets);
         lines.push(format!(
             "{happened} faults in {} s; {answered} requests answered, {refused} refused, \
              {unknown} with unknown outcome; {} leaders seen; seed {}{}",

@@ -18,30 +18,17 @@ fn report(outcome: Outcome) -> Report {
         victims: vec!["m1".into()],
         from: 1_000_000_000,
         until: 2_000_000_000,
-        turns_clock: false,
-        spares_nodes: true,
-        skipped: None,
+        ..InjectedFault::default()
     };
+    let seen = [observation(1, "m1", 1), observation(5, "m1", 1), observation(9, "m2", 2)];
+    let plan = Plan::scenario("kills", 42).expect("a scenario");
     Report {
-        seed: 42,
-        plan: Plan::scenario("kills", 42).expect("a scenario"),
-        version: "1".into(),
-        masters: vec!["m1".into()],
-        nodes: Vec::new(),
-        seconds: 9,
         faults: vec![injected],
         buckets: vec![Bucket { answered: 5, ..Bucket::default() }; 40],
         bucket_ms: 100,
-        windows: 1,
-        interrupted: false,
-        leaders: leaders(&[
-            observation(1, "m1", 1),
-            observation(5, "m1", 1),
-            observation(9, "m2", 2),
-        ]),
-        error: None,
-        drill: None,
+        leaders: leaders(&seen),
         verdicts: vec![verdict],
+        ..Report::new(plan, vec!["m1".into()], Vec::new())
     }
 }
 

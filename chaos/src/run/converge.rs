@@ -54,19 +54,11 @@ impl Window<'_> {
         running.stop_clients().await;
         let client = self.target.client(0)?;
         let history = Arc::clone(&self.history);
-        let mut marker = None;
-        self.goal("a write is acknowledged", async || {
-            marker = Some(history.mark(&client, target.etcd(0)?).await?);
-            Ok(())
-        })
-        .await;
+        let mark = async || history.mark(&client, target.etcd(0)?).await;
+        let marker = self.goal("a write is acknowledged", mark).await;
         let marker = marker.context("no write was acknowledged after all faults were healed")?;
-        self.goal("every watcher has seen the last write", async || {
-            let watched = history.watched().unwrap_or(marker);
-            ensure!(watched >= marker, "a watcher is at revision {watched} of {marker}");
-            Ok(())
-        })
-        .await;
+        self.goal("every watcher has seen the last write", async || history.check_watched(marker))
+            .await;
         let room = self.room;
         self.goal("pods are what was asked for", async || {
             pods::fit(&target, room).await?;
@@ -74,13 +66,8 @@ impl Window<'_> {
         })
         .await;
         if self.target.docker {
-            let mut jobs = Vec::new();
-            self.goal("every Job is complete", async || {
-                jobs = pods::jobs(&target).await?;
-                Ok(())
-            })
-            .await;
-            self.evidence.jobs = jobs;
+            let jobs = self.goal("every Job is complete", async || pods::jobs(&target).await).await;
+            self.evidence.jobs = jobs.unwrap_or_default();
         }
         if let Some(mut etcd) = target.etcd(0)? {
             self.goal("locks of clients that are gone are free", async || {
@@ -103,14 +90,12 @@ impl Window<'_> {
     /// repair would hide a difference.
     pub(super) async fn wait_for_repair(&mut self) -> Result<()> {
         let target = self.target.clone();
-        let mut members = Vec::new();
-        self.goal(FULL_TOLERANCE, async || {
+        let recovered = async || {
             target.has_full_tolerance().await?;
-            members = hashes(&target).await?;
-            Ok(())
-        })
-        .await;
-        self.evidence.members.extend(members);
+            hashes(&target).await
+        };
+        let members = self.goal(FULL_TOLERANCE, recovered).await;
+        self.evidence.members.extend(members.unwrap_or_default());
         ensure!(!has_missed_goal(&self.evidence), "the cluster did not recover from the damage");
         Ok(())
     }
@@ -149,18 +134,18 @@ impl Window<'_> {
         Ok(())
     }
 
-    async fn goal(&mut self, what: &str, check: impl AsyncFnMut() -> Result<()>) {
-        goal(&mut self.evidence, what, CONVERGENCE_TIMEOUT, check).await;
+    async fn goal<T>(&mut self, what: &str, check: impl AsyncFnMut() -> Result<T>) -> Option<T> {
+        goal(&mut self.evidence, what, CONVERGENCE_TIMEOUT, check).await
     }
 }
 
-/// Waits for something that must come about, and records how long it took.
-pub async fn goal(
+/// Waits for something that must come about, and records how long it took. `None` if it is missed.
+pub async fn goal<T>(
     evidence: &mut Evidence,
     what: &str,
     timeout: Duration,
-    check: impl AsyncFnMut() -> Result<()>,
-) {
+    check: impl AsyncFnMut() -> Result<T>,
+) -> Option<T> {
     let start = Instant::now();
     // The verdict is clear after one miss, and what follows depends on what is missing.
     let limit = if has_missed_goal(evidence) { TIMEOUT_AFTER_MISS } else { timeout };
@@ -170,8 +155,9 @@ pub async fn goal(
         what: what.to_owned(),
         took_ms: reached.is_ok().then(|| millis(start.elapsed())),
         limit_ms: millis(limit),
-        missing: reached.err().map(|error| format!("{error:#}")).unwrap_or_default(),
+        missing: reached.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default(),
     });
+    reached.ok().map(|(value, _)| value)
 }
 
 /// Whether a goal was not reached in time.

@@ -15,6 +15,7 @@ mod warm_up;
 mod window;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -100,7 +101,7 @@ pub async fn run(config: Config) -> Result<Report> {
         report: Report::new(plan.clone(), target.masters(), target.nodes.clone()),
         started: Instant::now(),
         clock: Clock::start(),
-        meter: Meter::shared(),
+        meter: Arc::default(),
         seen: Evidence::default(),
         steps_begun: 0,
         progress,
@@ -136,7 +137,7 @@ struct Run {
     report: Report,
     started: Instant,
     clock: Clock,
-    meter: std::sync::Arc<Meter>,
+    meter: Arc<Meter>,
     /// What earlier windows know of terms: see [`report::remember`].
     seen: Evidence,
     steps_begun: usize,

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::evidence::{
     Container, ContainerSample, Evidence, MarkerRead, MasterObservation, StatusSample,
 };
-use crate::history::Clock;
+use crate::history::{Clock, Nanos};
 use crate::target::{Target, has_marker, leads};
 use crate::workload::STATEFUL;
 
@@ -104,18 +104,18 @@ async fn masters(target: Target, clock: Clock, seen: Seen, cancel: CancellationT
         // One that is not admitted, for instance because its disk is gone, tells nothing of the
         // cluster.
         let known = statuses.filter(|status| same && is_admitted(status));
-        let observations = known.map(|status| MasterObservation {
-            at: clock.now(),
-            pid: pids.get(&status.name).and_then(|pid| u32::try_from(*pid).ok()).unwrap_or(0),
-            leads: leads(&status),
-            term: status.term,
-            revision: status.revision,
-            master: status.name,
-        });
-        let observations: Vec<_> = observations.collect();
+        let pid = |name: &String| pids.get(name).and_then(|pid| u32::try_from(*pid).ok());
+        let observations: Vec<_> =
+            known.map(|it| observation(&it, clock.now(), pid(&it.name).unwrap_or(0))).collect();
         seen.lock().masters.extend(observations);
         tokio::time::sleep(MASTER_POLL_INTERVAL).await;
     }
+}
+
+#[must_use]
+pub fn observation(status: &StatusResponse, at: Nanos, pid: u32) -> MasterObservation {
+    let (master, term, revision) = (status.name.clone(), status.term, status.revision);
+    MasterObservation { at, master, pid, term, leads: leads(status), revision }
 }
 
 async fn markers(target: Target, clock: Clock, seen: Seen, cancel: CancellationToken) {

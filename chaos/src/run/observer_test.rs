@@ -2,14 +2,7 @@ use super::*;
 
 #[tokio::test]
 async fn what_earlier_windows_have_seen_stays() {
-    let observation = |at, term| MasterObservation {
-        at,
-        master: "m1".into(),
-        pid: 1,
-        term,
-        leads: true,
-        revision: 1,
-    };
+    let observation = |at, term| MasterObservation { at, term, ..Default::default() };
     let seen = Observations { masters: vec![observation(9, 3)], ..Observations::default() };
     let observer = Observer {
         seen: Arc::new(Mutex::new(seen)),

@@ -1,10 +1,9 @@
 //! Append workload: a ConfigMap holds a growing list, and each append is a compare-and-set of the
 //! whole object.
 
-use quorate_client::WriteOptions;
 use rand::Rng;
 
-use super::{NAMESPACE, Reply, Worker, config_map, config_map_kind};
+use super::{NAMESPACE, Reply, Span, Worker, config_map, config_map_kind};
 use crate::linearizability::{ListInput, ListOutput};
 
 pub(super) async fn step(worker: &mut Worker) {
@@ -18,7 +17,7 @@ pub(super) async fn step(worker: &mut Worker) {
 /// The elements and the revision, 0 when there is nothing; `None` without an answer.
 async fn read(worker: &Worker, list: String) -> Option<(Vec<u64>, u64)> {
     let call = worker.client.get(config_map_kind(), NAMESPACE, &list);
-    let (sent, answered, answer) = worker.ask(call).await;
+    let (span, answer) = worker.ask(call).await;
     let (elements, revision) = match answer {
         Reply::Done(object) => {
             let text = object.value.pointer("/data/elements").and_then(|text| text.as_str());
@@ -29,7 +28,7 @@ async fn read(worker: &Worker, list: String) -> Option<(Vec<u64>, u64)> {
         _ => return None,
     };
     let output = Some(ListOutput::Elements(elements.clone()));
-    worker.push(&worker.history.lists, (sent, answered), ListInput::Read { list }, output);
+    record(worker, span, ListInput::Read { list }, output);
     Some((elements, revision))
 }
 
@@ -37,25 +36,21 @@ async fn append(worker: &Worker, list: String, mut elements: Vec<u64>, revision:
     let element = worker.history.value();
     elements.push(element);
     let text: Vec<String> = elements.iter().map(u64::to_string).collect();
-    let mut object = config_map(&list, "list", element, Some(text.join(",")));
-    let options = WriteOptions::default();
-    let call = async {
-        let written = if revision == 0 {
-            worker.client.create(&object, &options).await?
-        } else {
-            object["metadata"]["resourceVersion"] = revision.to_string().into();
-            worker.client.update(&object, &options).await?
-        };
-        Ok(written.revision)
-    };
-    let (sent, answered, answer) = worker.ask(call).await;
-    worker.history.note(&list, Some(element), &answer);
+    let mut object = config_map(&list, "list", element);
+    object["data"]["elements"] = text.join(",").into();
+    if revision != 0 {
+        object["metadata"]["resourceVersion"] = revision.to_string().into();
+    }
+    let (span, answer) = worker.put(&object, revision == 0).await;
     let output = match answer {
         Reply::Done(_) => Some(ListOutput::Done),
         Reply::Unknown => None,
         // Somebody else was quicker: nothing was appended.
         Reply::Conflict | Reply::Missing | Reply::Refused(_) => return,
     };
-    let input = ListInput::Append { list, element };
-    worker.push(&worker.history.lists, (sent, answered), input, output);
+    record(worker, span, ListInput::Append { list, element }, output);
+}
+
+fn record(worker: &Worker, span: Span, input: ListInput, output: Option<ListOutput>) {
+    worker.history.recorded.lock().lists.push(worker.operation(span, input, output));
 }

@@ -78,7 +78,7 @@ async fn hold(worker: &mut Worker, etcd: &mut Etcd) {
         held.given_up = true;
         drop(etcd.lease_revoke(lease).await);
     }
-    worker.history.held.lock().push(held);
+    worker.history.recorded.lock().held.push(held);
 }
 
 /// Writes what the lock guards; is it still held?
@@ -92,7 +92,7 @@ async fn write(worker: &Worker, etcd: &mut Etcd, name: &str, token: u64) -> bool
         let revision = response.header.unwrap_or_default().revision;
         let revision = u64::try_from(revision).unwrap_or(0);
         let write = GuardedWrite { lock: name.to_owned(), token, revision };
-        worker.history.guarded.lock().push(write);
+        worker.history.recorded.lock().guarded.push(write);
     }
     response.succeeded
 }

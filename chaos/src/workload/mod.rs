@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use parking_lot::Mutex;
-use quorate_client::{Client, ClientError, Code, ListOptions, Object, WriteOptions};
+use quorate_client::{Client, ClientError, Code, DeleteOptions, ListOptions, Object, WriteOptions};
 use quorate_objects::{Kind, Typed};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -30,15 +30,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::etcd::{CallOutcome, Etcd};
-use crate::evidence::{
-    Compaction, Evidence, GuardedWrite, LockHold, PodObservation, RevisionRead, WatchLog, Write,
-    Writes,
-};
-use crate::history::{Clock, Nanos, Operation, OperationLog};
-use crate::linearizability::{
-    ListInput, ListOutput, RegisterInput, RegisterOutput, SetInput, SetOutput, TransactionInput,
-    TransactionOutput,
-};
+use crate::evidence::{Evidence, Write};
+use crate::history::{Clock, Nanos, Operation};
 use crate::meter::{CallKind, Meter};
 use crate::objects::delete_if_present;
 
@@ -80,19 +73,9 @@ pub struct History {
     pub meter: Arc<Meter>,
     /// Which window of the run it is for.
     window: usize,
-    held: Mutex<Vec<LockHold>>,
-    guarded: Mutex<Vec<GuardedWrite>>,
+    recorded: Mutex<Evidence>,
     next: AtomicU64,
     turns: AtomicU64,
-    registers: OperationLog<RegisterInput, RegisterOutput>,
-    sets: OperationLog<SetInput, SetOutput>,
-    lists: OperationLog<ListInput, ListOutput>,
-    transactions: OperationLog<TransactionInput, TransactionOutput>,
-    writes: Mutex<Writes>,
-    watches: Mutex<Vec<WatchLog>>,
-    readings: Mutex<Vec<RevisionRead>>,
-    compactions: Mutex<Vec<Compaction>>,
-    pods: Mutex<Vec<PodObservation>>,
     /// The newest revision that every watcher has seen something of, one entry each.
     reached: Mutex<Vec<u64>>,
 }
@@ -106,19 +89,9 @@ impl History {
             clock,
             meter,
             window,
-            held: Mutex::default(),
-            guarded: Mutex::default(),
+            recorded: Mutex::default(),
             next: AtomicU64::new(window as u64 * VALUES_PER_WINDOW + 1),
             turns: AtomicU64::new(window as u64 * TURNS_PER_WINDOW),
-            registers: OperationLog::default(),
-            sets: OperationLog::default(),
-            lists: OperationLog::default(),
-            transactions: OperationLog::default(),
-            writes: Mutex::default(),
-            watches: Mutex::default(),
-            readings: Mutex::default(),
-            compactions: Mutex::default(),
-            pods: Mutex::default(),
             reached: Mutex::default(),
         })
     }
@@ -146,30 +119,29 @@ impl History {
 
     fn note_key(&self, key: &str, value: Option<u64>, answer: &Reply<u64>) {
         let write = |revision| Write { key: key.to_owned(), value, revision };
-        let mut writes = self.writes.lock();
+        let writes = &mut self.recorded.lock().writes;
         match answer {
             Reply::Done(revision) => writes.acknowledged.push(write(*revision)),
             Reply::Unknown => writes.unknown.push(write(0)),
-            Reply::Conflict | Reply::Missing | Reply::Refused(_) => {
-                writes.refused.push(write(0));
-            }
+            Reply::Conflict | Reply::Missing | Reply::Refused(_) => writes.refused.push(write(0)),
         }
     }
 
-    /// Least revision that all watchers have reached; `None` without watchers.
-    #[must_use]
-    pub fn watched(&self) -> Option<u64> {
-        self.reached.lock().iter().min().copied()
+    /// Fails unless all watchers have reached the revision `marker`.
+    pub fn check_watched(&self, marker: u64) -> Result<()> {
+        let watched = self.reached.lock().iter().min().copied().unwrap_or(marker);
+        ensure!(watched >= marker, "a watcher is at revision {watched} of {marker}");
+        Ok(())
     }
 
     /// The number of writes that have been acknowledged so far.
     pub(crate) fn acknowledged_writes(&self) -> usize {
-        self.writes.lock().acknowledged.len()
+        self.recorded.lock().writes.acknowledged.len()
     }
 
     /// The names of all pods that the watcher has seen so far, by UID.
     pub(crate) fn pod_names(&self) -> BTreeMap<String, String> {
-        self.pods.lock().iter().map(|pod| (pod.uid.clone(), pod.name.clone())).collect()
+        self.recorded.lock().pods.iter().map(|pod| (pod.uid.clone(), pod.name.clone())).collect()
     }
 
     /// Writes one key and one object more, and returns the revision that every watcher must
@@ -188,7 +160,7 @@ impl History {
         }
         let value = self.value();
         let name = format!("{NAME_PREFIX}marker-{value}");
-        let object = config_map(&name, "marker", value, None);
+        let object = config_map(&name, "marker", value);
         let answer = Reply::of(client.create(&object, &WriteOptions::default()).await);
         let answer = match answer {
             Reply::Done(object) => Reply::Done(object.revision),
@@ -212,7 +184,7 @@ impl History {
         if let Some(mut etcd) = etcd {
             kept.extend(transactions::read_all(&mut etcd).await?);
         }
-        self.writes.lock().kept = Some(kept);
+        self.recorded.lock().writes.kept = Some(kept);
         Ok(())
     }
 
@@ -236,17 +208,18 @@ impl History {
 
     /// Moves everything into `evidence`.
     pub fn move_into(&self, evidence: &mut Evidence) {
-        evidence.registers = self.registers.take();
-        evidence.sets = self.sets.take();
-        evidence.lists = self.lists.take();
-        evidence.transactions = self.transactions.take();
-        evidence.writes = std::mem::take(&mut *self.writes.lock());
-        evidence.watches = std::mem::take(&mut *self.watches.lock());
-        evidence.readings = std::mem::take(&mut *self.readings.lock());
-        evidence.compactions = std::mem::take(&mut *self.compactions.lock());
-        evidence.pods = std::mem::take(&mut *self.pods.lock());
-        evidence.held = std::mem::take(&mut *self.held.lock());
-        evidence.guarded = std::mem::take(&mut *self.guarded.lock());
+        let recorded = std::mem::take(&mut *self.recorded.lock());
+        evidence.registers = recorded.registers;
+        evidence.sets = recorded.sets;
+        evidence.lists = recorded.lists;
+        evidence.transactions = recorded.transactions;
+        evidence.writes = recorded.writes;
+        evidence.watches = recorded.watches;
+        evidence.readings = recorded.readings;
+        evidence.compactions = recorded.compactions;
+        evidence.pods = recorded.pods;
+        evidence.held = recorded.held;
+        evidence.guarded = recorded.guarded;
     }
 }
 
@@ -293,6 +266,9 @@ impl<T> Reply<T> {
     }
 }
 
+/// From sending a request until its answer.
+type Span = std::ops::Range<Nanos>;
+
 /// One client with its own endpoint order, its own RNG, and the shared history.
 struct Worker {
     number: u32,
@@ -305,39 +281,53 @@ struct Worker {
 
 impl Worker {
     /// Carries a call out and counts it.
-    async fn ask<T>(
-        &self,
-        call: impl Future<Output = Result<T, ClientError>>,
-    ) -> (Nanos, Nanos, Reply<T>) {
+    async fn ask<T>(&self, call: impl Future<Output = Result<T, ClientError>>) -> (Span, Reply<T>) {
         let sent = self.history.clock.now();
         let answer = Reply::of(call.await);
         let answered = self.history.clock.now();
         self.history.meter.count(sent, answered, answer.counted());
-        (sent, answered, answer)
+        (sent..answered, answer)
     }
 
-    fn push<I, O>(
-        &self,
-        history: &OperationLog<I, O>,
-        (sent, answered): (Nanos, Nanos),
-        input: I,
-        output: Option<O>,
-    ) {
-        let answered = output.is_some().then_some(answered);
-        history.push(Operation { client: self.number, sent, answered, input, output });
+    /// Creates or updates a [`config_map`], and notes the write.
+    async fn put(&self, object: &Value, is_new: bool) -> (Span, Reply<u64>) {
+        let options = WriteOptions::default();
+        let call = async {
+            if is_new {
+                Ok(self.client.create(object, &options).await?.revision)
+            } else {
+                Ok(self.client.update(object, &options).await?.revision)
+            }
+        };
+        let (span, answer) = self.ask(call).await;
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        self.history.note(name, value_of(object), &answer);
+        (span, answer)
+    }
+
+    /// Deletes a ConfigMap, and notes the write.
+    async fn delete(&self, name: &str) -> (Span, Reply<u64>) {
+        let (kind, options) = (config_map_kind(), DeleteOptions::default());
+        let call = async {
+            Ok(self.client.delete(kind, NAMESPACE, name, &options).await?.object.revision)
+        };
+        let (span, answer) = self.ask(call).await;
+        self.history.note(name, None, &answer);
+        (span, answer)
+    }
+
+    fn operation<I, O>(&self, span: Span, input: I, output: Option<O>) -> Operation<I, O> {
+        let answered = output.is_some().then_some(span.end);
+        Operation { client: self.number, sent: span.start, answered, input, output }
     }
 }
 
-fn config_map(name: &str, workload: &str, value: u64, elements: Option<String>) -> Value {
-    let mut data = json!({"value": value.to_string()});
-    if let Some(elements) = elements {
-        data["elements"] = elements.into();
-    }
+fn config_map(name: &str, workload: &str, value: u64) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": {"name": name, "namespace": NAMESPACE, "labels": {LABEL: workload}},
-        "data": data,
+        "data": {"value": value.to_string()},
     })
 }
 

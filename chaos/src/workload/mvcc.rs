@@ -81,7 +81,12 @@ impl Reader {
             CallOutcome::Refused(text) if text.contains(COMPACTED) => (revision, None),
             CallOutcome::Refused(_) | CallOutcome::Unknown(_) => return,
         };
-        self.history.readings.lock().push(RevisionRead { sent, answered, revision, digest });
+        self.history.recorded.lock().readings.push(RevisionRead {
+            sent,
+            answered,
+            revision,
+            digest,
+        });
     }
 
     async fn compact(&mut self, revision: u64) {
@@ -92,7 +97,7 @@ impl Reader {
         let sent = self.history.clock.now();
         let done = matches!(self.etcd.compact(revision.cast_signed()).await, CallOutcome::Done(_));
         let acknowledged = done.then(|| self.history.clock.now());
-        self.history.compactions.lock().push(Compaction { sent, acknowledged, revision });
+        self.history.recorded.lock().compactions.push(Compaction { sent, acknowledged, revision });
     }
 }
 

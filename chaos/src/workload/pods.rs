@@ -24,7 +24,7 @@ pub(crate) async fn watch(client: Client, history: Arc<History>, cancel: Cancell
                 Event::Deleted(object) => observation(&object, true),
                 Event::Bookmark(_) => {
                     if let Some(initial) = initial.take() {
-                        history.pods.lock().extend(relisted(&mut alive, initial));
+                        history.recorded.lock().pods.extend(relisted(&mut alive, initial));
                     }
                     continue;
                 }
@@ -39,7 +39,7 @@ pub(crate) async fn watch(client: Client, history: Arc<History>, cancel: Cancell
             } else {
                 alive.insert(observation.uid.clone(), observation.clone());
             }
-            history.pods.lock().push(observation);
+            history.recorded.lock().pods.push(observation);
         }
     }
 }

@@ -2,11 +2,8 @@ use super::*;
 
 fn pod(uid: &str, finished: bool) -> PodObservation {
     PodObservation {
-        revision: 1,
         uid: uid.into(),
-        name: format!("default/{uid}"),
         node: Some("n1".into()),
-        requests: Resources::default(),
         finished,
         ..PodObservation::default()
     }

@@ -1,20 +1,20 @@
 //! Register workload on ConfigMaps: read, create, update, compare-and-set and delete.
 
-use quorate_client::{DeleteOptions, WriteOptions};
 use rand::Rng;
 
-use super::{NAMESPACE, Reply, Worker, config_map, config_map_kind, value_of};
+use super::{NAMESPACE, Reply, Span, Worker, config_map, config_map_kind, value_of};
 use crate::linearizability::{RegisterInput, RegisterOutput, Versioned};
 
 pub(super) async fn step(worker: &mut Worker) {
     let key = worker.history.key("register");
     match worker.random.random_range(0..100) {
         0..40 => drop(read(worker, key).await),
-        40..60 => write(worker, key).await,
-        60..75 => create(worker, key).await,
+        40..60 => put(worker, |value| RegisterInput::Write { key, value }).await,
+        60..75 => put(worker, |value| RegisterInput::Create { key, value }).await,
         75..95 => {
             if let Some(found) = read(worker, key.clone()).await {
-                compare_and_set(worker, key, found.revision).await;
+                let expected = found.revision;
+                put(worker, |value| RegisterInput::CompareAndSet { key, expected, value }).await;
             }
         }
         _ => delete(worker, key).await,
@@ -23,7 +23,7 @@ pub(super) async fn step(worker: &mut Worker) {
 
 async fn read(worker: &Worker, key: String) -> Option<Versioned> {
     let call = worker.client.get(config_map_kind(), NAMESPACE, &key);
-    let (sent, answered, answer) = worker.ask(call).await;
+    let (span, answer) = worker.ask(call).await;
     let found = match answer {
         Reply::Done(object) => Some(Versioned {
             value: value_of(&object.value).unwrap_or_default(),
@@ -33,65 +33,19 @@ async fn read(worker: &Worker, key: String) -> Option<Versioned> {
         // Without an answer a read says nothing.
         _ => return None,
     };
-    let history = &worker.history.registers;
-    let output = Some(RegisterOutput::Found(found));
-    worker.push(history, (sent, answered), RegisterInput::Read { key }, output);
+    record(worker, span, RegisterInput::Read { key }, Some(RegisterOutput::Found(found)));
     found
 }
 
-async fn create(worker: &Worker, key: String) {
+/// Writes a new value in the way that `input` says.
+async fn put(worker: &Worker, input: impl FnOnce(u64) -> RegisterInput) {
     let value = worker.history.value();
-    let object = config_map(&key, "register", value, None);
-    let options = WriteOptions::default();
-    let call = async { Ok(worker.client.create(&object, &options).await?.revision) };
-    record(worker, call, &key.clone(), value, RegisterInput::Create { key, value }).await;
-}
-
-async fn write(worker: &Worker, key: String) {
-    let value = worker.history.value();
-    let object = config_map(&key, "register", value, None);
-    let options = WriteOptions::default();
-    let call = async { Ok(worker.client.update(&object, &options).await?.revision) };
-    record(worker, call, &key.clone(), value, RegisterInput::Write { key, value }).await;
-}
-
-async fn compare_and_set(worker: &Worker, key: String, expected: u64) {
-    let value = worker.history.value();
-    let mut object = config_map(&key, "register", value, None);
-    object["metadata"]["resourceVersion"] = expected.to_string().into();
-    let options = WriteOptions::default();
-    let call = async { Ok(worker.client.update(&object, &options).await?.revision) };
-    let input = RegisterInput::CompareAndSet { key: key.clone(), expected, value };
-    record(worker, call, &key, value, input).await;
-}
-
-async fn delete(worker: &Worker, key: String) {
-    let options = DeleteOptions::default();
-    let call = async {
-        let deleted = worker.client.delete(config_map_kind(), NAMESPACE, &key, &options).await?;
-        Ok(deleted.object.revision)
-    };
-    let (sent, answered, answer) = worker.ask(call).await;
-    worker.history.note(&key, None, &answer);
-    let output = match answer {
-        Reply::Done(_) => Some(RegisterOutput::Deleted),
-        Reply::Missing => Some(RegisterOutput::Missing),
-        Reply::Unknown => None,
-        Reply::Conflict | Reply::Refused(_) => return,
-    };
-    let history = &worker.history.registers;
-    worker.push(history, (sent, answered), RegisterInput::Delete { key }, output);
-}
-
-async fn record(
-    worker: &Worker,
-    call: impl Future<Output = Result<u64, quorate_client::ClientError>>,
-    key: &str,
-    value: u64,
-    input: RegisterInput,
-) {
-    let (sent, answered, answer) = worker.ask(call).await;
-    worker.history.note(key, Some(value), &answer);
+    let input = input(value);
+    let mut object = config_map(input.key(), "register", value);
+    if let RegisterInput::CompareAndSet { expected, .. } = &input {
+        object["metadata"]["resourceVersion"] = expected.to_string().into();
+    }
+    let (span, answer) = worker.put(&object, matches!(input, RegisterInput::Create { .. })).await;
     let output = match answer {
         Reply::Done(revision) => Some(RegisterOutput::Written(revision)),
         Reply::Conflict => Some(RegisterOutput::Mismatch),
@@ -99,5 +53,20 @@ async fn record(
         Reply::Unknown => None,
         Reply::Refused(_) => return,
     };
-    worker.push(&worker.history.registers, (sent, answered), input, output);
+    record(worker, span, input, output);
+}
+
+async fn delete(worker: &Worker, key: String) {
+    let (span, answer) = worker.delete(&key).await;
+    let output = match answer {
+        Reply::Done(_) => Some(RegisterOutput::Deleted),
+        Reply::Missing => Some(RegisterOutput::Missing),
+        Reply::Unknown => None,
+        Reply::Conflict | Reply::Refused(_) => return,
+    };
+    record(worker, span, RegisterInput::Delete { key }, output);
+}
+
+fn record(worker: &Worker, span: Span, input: RegisterInput, output: Option<RegisterOutput>) {
+    worker.history.recorded.lock().registers.push(worker.operation(span, input, output));
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_client::{DeleteOptions, ListOptions, WriteOptions};
+use quorate_client::ListOptions;
 use rand::Rng;
 use rand::seq::IteratorRandom as _;
 
-use super::{LABEL, NAMESPACE, Reply, Worker, config_map, config_map_kind, value_of};
+use super::{LABEL, NAMESPACE, Reply, Span, Worker, config_map, config_map_kind, value_of};
 use crate::linearizability::{SetInput, SetOutput};
 
 pub(super) async fn step(worker: &mut Worker) {
@@ -30,12 +30,8 @@ fn name(set: &str, element: u64) -> String {
 
 async fn add(worker: &Worker, set: String) {
     let element = worker.history.value();
-    let name = name(&set, element);
-    let object = config_map(&name, &set, element, None);
-    let options = WriteOptions::default();
-    let call = async { Ok(worker.client.create(&object, &options).await?.revision) };
-    let (sent, answered, answer) = worker.ask(call).await;
-    worker.history.note(&name, Some(element), &answer);
+    let object = config_map(&name(&set, element), &set, element);
+    let (span, answer) = worker.put(&object, true).await;
     let output = match answer {
         Reply::Done(_) => Some(SetOutput::Done),
         // Names are unique: it can only be there by our own doing.
@@ -43,27 +39,18 @@ async fn add(worker: &Worker, set: String) {
         Reply::Unknown => None,
         Reply::Missing | Reply::Refused(_) => return,
     };
-    let input = SetInput::Add { set, element };
-    worker.push(&worker.history.sets, (sent, answered), input, output);
+    record(worker, span, SetInput::Add { set, element }, output);
 }
 
 async fn remove(worker: &Worker, set: String, element: u64) {
-    let name = name(&set, element);
-    let options = DeleteOptions::default();
-    let call = async {
-        let deleted = worker.client.delete(config_map_kind(), NAMESPACE, &name, &options).await?;
-        Ok(deleted.object.revision)
-    };
-    let (sent, answered, answer) = worker.ask(call).await;
-    worker.history.note(&name, None, &answer);
+    let (span, answer) = worker.delete(&name(&set, element)).await;
     let output = match answer {
         Reply::Done(_) => Some(SetOutput::Done),
         Reply::Missing => Some(SetOutput::Unchanged),
         Reply::Unknown => None,
         Reply::Conflict | Reply::Refused(_) => return,
     };
-    let input = SetInput::Remove { set, element };
-    worker.push(&worker.history.sets, (sent, answered), input, output);
+    record(worker, span, SetInput::Remove { set, element }, output);
 }
 
 async fn read(worker: &Worker, set: String) -> BTreeSet<u64> {
@@ -73,11 +60,15 @@ async fn read(worker: &Worker, set: String) -> BTreeSet<u64> {
         ..ListOptions::default()
     };
     let call = worker.client.list(config_map_kind(), &options);
-    let (sent, answered, answer) = worker.ask(call).await;
+    let (span, answer) = worker.ask(call).await;
     let Reply::Done(list) = answer else { return BTreeSet::new() };
     let elements: BTreeSet<u64> =
         list.items.iter().filter_map(|object| value_of(&object.value)).collect();
     let output = Some(SetOutput::Elements(elements.clone()));
-    worker.push(&worker.history.sets, (sent, answered), SetInput::Read { set }, output);
+    record(worker, span, SetInput::Read { set }, output);
     elements
+}
+
+fn record(worker: &Worker, span: Span, input: SetInput, output: Option<SetOutput>) {
+    worker.history.recorded.lock().sets.push(worker.operation(span, input, output));
 }

@@ -64,8 +64,8 @@ async fn carry_out(
     }
     // What was refused had no effect and no answer: it is no part of the history.
     if !matches!(answer, Reply::Refused(_)) {
-        let history = &worker.history.transactions;
-        worker.push(history, (sent, answered), input, output.clone());
+        let operation = worker.operation(sent..answered, input, output.clone());
+        worker.history.recorded.lock().transactions.push(operation);
     }
     output
 }

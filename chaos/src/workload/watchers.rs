@@ -51,17 +51,18 @@ pub(super) async fn run(
         };
         let mut watch = client.watch(config_map_kind(), options);
         while let Some(Ok(event)) = cancel.run_until_cancelled(watch.next()).await {
-            log.items.push(item(event));
-            reach(&history, watcher_index, &log);
+            let item = item(event);
+            if let WatchItem::Change { revision, .. } | WatchItem::Bookmark(revision) = &item {
+                reach(&history, watcher_index, *revision);
+            }
+            log.items.push(item);
         }
-        history.watches.lock().push(log);
+        history.recorded.lock().watches.push(log);
         // As every client does that is told its history is gone: list, and go on from there.
         while let Some(Err(_)) = cancel.run_until_cancelled(relist(&client, &mut from)).await {
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        if let Some(reached) = history.reached.lock().get_mut(watcher_index) {
-            *reached = (*reached).max(from);
-        }
+        reach(&history, watcher_index, from);
     }
 }
 
@@ -77,11 +78,7 @@ fn watcher_index(history: &History, revision: u64) -> usize {
 }
 
 /// Notes the newest revision that the watcher has seen something of.
-fn reach(history: &History, watcher_index: usize, log: &WatchLog) {
-    let newest = match log.items.last() {
-        Some(WatchItem::Change { revision, .. } | WatchItem::Bookmark(revision)) => *revision,
-        _ => return,
-    };
+fn reach(history: &History, watcher_index: usize, newest: u64) {
     if let Some(reached) = history.reached.lock().get_mut(watcher_index) {
         *reached = (*reached).max(newest);
     }
@@ -119,7 +116,11 @@ pub(super) async fn run_etcd(
         while let Some(Ok(response)) = cancel.run_until_cancelled(next(&mut stream)).await {
             if response.compact_revision > 0 {
                 complete = complete.max(response.compact_revision.cast_unsigned() - 1);
-                history.watches.lock().push(std::mem::replace(&mut log, log_after(complete)));
+                history
+                    .recorded
+                    .lock()
+                    .watches
+                    .push(std::mem::replace(&mut log, log_after(complete)));
             }
             if response.canceled {
                 break;
@@ -139,12 +140,12 @@ pub(super) async fn run_etcd(
                 log.items.last()
             {
                 complete = complete.max(*revision);
+                reach(&history, watcher_index, *revision);
             }
-            reach(&history, watcher_index, &log);
         }
         client.move_on();
     }
-    history.watches.lock().push(log);
+    history.recorded.lock().watches.push(log);
 }
 
 /// The next response. The client sends no keepalives, so only a request reveals a half-open connection.

@@ -20,7 +20,7 @@ use crate::evidence::{AcknowledgedRow, Evidence, MasterObservation};
 use crate::meter::CallKind;
 use crate::plan::MACHINES;
 use crate::report::{self, LeaderTerm};
-use crate::target::leads;
+use crate::run::observer::observation;
 use crate::workload::{History, watch_pods};
 
 /// Timeout for connecting, and again for the response.
@@ -126,14 +126,8 @@ impl Shared {
 async fn observe_masters(client: Client, shared: Arc<Shared>, cancel: CancellationToken) {
     while let Some(answers) = cancel.run_until_cancelled(client.statuses()).await {
         let statuses = answers.into_iter().filter_map(|(_, status)| status.ok());
-        shared.masters.lock().extend(statuses.map(|status| MasterObservation {
-            at: shared.history.clock.now(),
-            pid: 0,
-            leads: leads(&status),
-            term: status.term,
-            revision: status.revision,
-            master: status.name,
-        }));
+        let clock = shared.history.clock;
+        shared.masters.lock().extend(statuses.map(|status| observation(&status, clock.now(), 0)));
         sleep(INTERVAL).await;
     }
 }

@@ -88,7 +88,7 @@ async fn run_in_lab(
     let ended = match set_up.context("interrupted before the first step").flatten() {
         Err(error) => Err(error),
         Ok(client) => {
-            let (started, meter) = (Instant::now(), Meter::shared());
+            let (started, meter) = (Instant::now(), Arc::new(Meter::default()));
             let history = History::new(Clock::start(), Arc::clone(&meter), 0);
             let clients = Clients::start(&client, Arc::clone(&history));
             let mut steps = Steps {

@@ -78,9 +78,7 @@ impl Steps<'_> {
             victims: vec![machine.clone()],
             from,
             until: from,
-            spares_nodes: false,
-            turns_clock: false,
-            skipped: None,
+            ..InjectedFault::default()
         };
         let seconds = Duration::from_millis(step.hold_ms).as_secs_f32();
         let title = format!("step {}, {}", number + 1, injected.title());
@@ -178,14 +176,12 @@ impl Steps<'_> {
         })
         .await;
         for project in PROJECTS {
-            let mut read = None;
             let what = format!("the database of {} can be read after {after}", project.name);
-            goal(self.evidence, &what, CONVERGENCE_TIMEOUT, async || {
+            let read = goal(self.evidence, &what, CONVERGENCE_TIMEOUT, async || {
                 let sent = self.history.clock.now();
                 let rows = project.rows(lab).await?;
                 let (project, after) = (project.name.to_owned(), after.to_owned());
-                read = Some(TableRead { project, after, sent, rows });
-                Ok(())
+                Ok(TableRead { project, after, sent, rows })
             })
             .await;
             self.evidence.guestbook.reads.extend(read);

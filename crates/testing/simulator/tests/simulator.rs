@@ -17,6 +17,12 @@ fn simulator(arguments: &str, code: i32) -> Result<String> {
     Ok(text)
 }
 
+fn prints(arguments: &str, code: i32, parts: &[&str]) -> Result<()> {
+    let text = simulator(arguments, code)?;
+    ensure!(parts.iter().all(|part| text.contains(part)), "{arguments}: {text}");
+    Ok(())
+}
+
 /// Seed 125 has found a watch that repeated events after a relist.
 #[test]
 fn a_seed_that_once_failed_passes_and_repeats_its_run() -> Result<()> {
@@ -33,49 +39,38 @@ fn a_seed_that_once_failed_passes_and_repeats_its_run() -> Result<()> {
 /// In this seed, power losses undo an addition that a master has listed but never acknowledged.
 #[test]
 fn a_master_whose_addition_was_lost_is_added_again() -> Result<()> {
-    let text = simulator("run 701740", 0)?;
-    ensure!(text.contains("m4 has joined"), "{text}");
-    Ok(())
+    prints("run 701740", 0, &["m4 has joined"])
 }
 
 /// Seed 800038 has found a watch that stayed on a master without a leader, and 900034 a writer.
 #[test]
 fn clients_leave_a_master_without_a_leader() -> Result<()> {
     simulator("run 800038", 0)?;
-    let text = simulator("run 900034", 0)?;
-    ensure!(text.contains("stays cut off from the masters"), "{text}");
-    Ok(())
+    prints("run 900034", 0, &["stays cut off from the masters"])
 }
 
 /// In this seed, a node restarts while its clock is behind.
 #[test]
 fn a_restarted_node_displaces_its_old_session() -> Result<()> {
-    let text = simulator("run 901215", 0)?;
-    ensure!(text.contains("Clock { seconds: -600 } on n"), "{text}");
-    Ok(())
+    prints("run 901215", 0, &["Clock { seconds: -600 } on n"])
 }
 
 #[test]
 fn damaged_masters_repair_themselves() -> Result<()> {
-    let text =
-        simulator("campaign --damage-only --from 1 --jobs 1 --damages 1 --shrink-runs 0", 0)?;
-    ensure!(text.contains("1 seeds") && text.contains("25 damages"), "{text}");
-    Ok(())
+    let campaign = "campaign --damage-only --from 1 --jobs 1 --damages 1 --shrink-runs 0";
+    prints(campaign, 0, &["1 seeds", "25 damages"])
 }
 
 #[test]
 fn lasting_faults_and_latent_damage_are_named() -> Result<()> {
-    let text = simulator("run 7", 0)?;
-    ensure!(text.contains("LatentDamage("), "{text}");
-    for invariant in [
-        "lasting faults are named (3 checked)",
-        "tolerance is not overstated",
-        "no finding is left (5 checked)",
-        "a calm cluster sends nothing",
-    ] {
-        ensure!(text.contains(&format!("held      {invariant}")), "{text}");
-    }
-    Ok(())
+    let parts = [
+        "LatentDamage(",
+        "held      lasting faults are named (3 checked)",
+        "held      tolerance is not overstated",
+        "held      no finding is left (5 checked)",
+        "held      a calm cluster sends nothing",
+    ];
+    prints("run 7", 0, &parts)
 }
 
 /// An odd seed loses the leader's zone before its other faults.
@@ -91,38 +86,21 @@ fn a_cluster_survives_a_zone() -> Result<()> {
 }
 
 #[test]
-fn an_unknown_defect_is_refused() -> Result<()> {
-    let text = simulator("campaign --defect none", 2)?;
-    ensure!(text.contains("--defect: expected skip-sync"), "{text}");
-    ensure!(text.contains(r#"not "none""#), "{text}");
-    Ok(())
-}
-
-#[test]
 fn errors_name_the_flag_and_value() -> Result<()> {
-    for flag in ["--trace /dev/null/trace", "--log openraft=loud"] {
-        let text = simulator(&format!("run 1 {flag}"), 2)?;
-        ensure!(text.contains(&format!("error: {flag}: ")), "{text}");
-    }
-    Ok(())
-}
-
-#[test]
-fn zero_limits_are_refused() -> Result<()> {
-    for command in
-        ["campaign --seconds", "campaign --count", "campaign --timeout", "run 1 --timeout"]
-    {
-        let text = simulator(&format!("{command} 0"), 2)?;
-        ensure!(text.contains("invalid value '0'"), "{text}");
-    }
-    Ok(())
-}
-
-#[test]
-fn a_campaign_without_runs_fails() -> Result<()> {
-    let text = simulator(&format!("campaign --from {}", u64::MAX), 2)?;
-    ensure!(text.contains("no seed ran"), "{text}");
-    Ok(())
+    let past_the_last_seed = format!("campaign --from {}", u64::MAX);
+    let cases: [(&str, &[&str]); 10] = [
+        ("campaign --defect none", &["--defect: expected skip-sync", r#"not "none""#]),
+        ("run 1 --trace /dev/null/trace", &["error: --trace /dev/null/trace: "]),
+        ("run 1 --log openraft=loud", &["error: --log openraft=loud: "]),
+        ("campaign --seconds 0", &["invalid value '0'"]),
+        ("campaign --count 0", &["invalid value '0'"]),
+        ("campaign --timeout 0", &["invalid value '0'"]),
+        ("run 1 --timeout 0", &["invalid value '0'"]),
+        (&past_the_last_seed, &["no seed ran"]),
+        ("run 1 --only 0,1-9999", &["this seed has no fault 9999"]),
+        ("run 1 --only 3-1", &["an ascending range"]),
+    ];
+    cases.into_iter().try_for_each(|(arguments, parts)| prints(arguments, 2, parts))
 }
 
 /// Also shows that the largest `--min-faults` is reachable, and that skipped seeds do not count.
@@ -163,15 +141,6 @@ fn only_abandoned_directories_are_removed() -> Result<()> {
     simulator(&format!("run 1 --only 9999 --scratch {}", parent.path().display()), 2)?;
     ensure!(!abandoned.exists() && in_use.exists() && foreign.exists());
     ensure!(fs::read_dir(parent.path())?.count() == 2, "the run left its own directory");
-    Ok(())
-}
-
-#[test]
-fn fault_ranges_are_checked() -> Result<()> {
-    let text = simulator("run 1 --only 0,1-9999", 2)?;
-    ensure!(text.contains("this seed has no fault 9999"), "{text}");
-    let text = simulator("run 1 --only 3-1", 2)?;
-    ensure!(text.contains("an ascending range"), "{text}");
     Ok(())
 }
 

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -41,9 +40,7 @@ impl Counts {
 
 #[derive(Debug, Default)]
 struct Shared {
-    sent: AtomicU64,
-    failed: AtomicU64,
-    retried: AtomicU64,
+    counts: Mutex<Counts>,
     messages: Mutex<Vec<String>>,
 }
 
@@ -91,11 +88,7 @@ impl Load {
     /// What has happened so far.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        Counts {
-            sent: self.shared.sent.load(Ordering::SeqCst),
-            failed: self.shared.failed.load(Ordering::SeqCst),
-            retried: self.shared.retried.load(Ordering::SeqCst),
-        }
+        *self.shared.counts.lock()
     }
 
     /// The first error messages since they were forgotten.
@@ -122,7 +115,7 @@ async fn ask(shared: &Shared, addresses: &[SocketAddr], path: &str, expected: &s
     for (tried, address) in addresses.iter().enumerate() {
         match http::get(*address, path, REQUEST_TIMEOUT).await {
             Ok(body) if body.contains(expected) => {
-                shared.retried.fetch_add(u64::from(tried > 0), Ordering::SeqCst);
+                shared.counts.lock().retried += u64::from(tried > 0);
                 result = Ok(());
                 break;
             }
@@ -138,13 +131,13 @@ async fn ask(shared: &Shared, addresses: &[SocketAddr], path: &str, expected: &s
         }
     }
     if let Err(message) = result {
-        shared.failed.fetch_add(1, Ordering::SeqCst);
+        shared.counts.lock().failed += 1;
         let mut messages = shared.messages.lock();
         if messages.len() < MAX_MESSAGES {
             messages.push(message);
         }
     }
-    shared.sent.fetch_add(1, Ordering::SeqCst);
+    shared.counts.lock().sent += 1;
 }
 
 #[cfg(test)]

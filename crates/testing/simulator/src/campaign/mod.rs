@@ -182,11 +182,8 @@ fn run_twice(seed: u64, common: &Common) -> Result<Report> {
         Ok((child::run(arguments, seed, common)?, std::fs::read_to_string(&trace)?))
     };
     let ((mut report, first), (repeated, second)) = (run()?, run()?);
-    if report.has_timed_out() || repeated.has_timed_out() {
-        return Ok(if report.violations.is_empty() { repeated } else { report });
-    }
     // Which files exist, and their bytes, depend on RocksDB's threads, which are not simulated.
-    if repeated.damages != report.damages {
+    if report.has_timed_out() || repeated.has_timed_out() || repeated.damages != report.damages {
         return Ok(if report.violations.is_empty() { repeated } else { report });
     }
     if repeated.trace_hash != report.trace_hash {

@@ -3,8 +3,9 @@
 
 use anyhow::Result;
 use quorate_chaos::evidence::Evidence;
+use quorate_chaos::objects::create_if_absent;
 use quorate_chaos::run::converge::{CONVERGENCE_TIMEOUT, goal};
-use quorate_client::{Event, WatchOptions, WriteOptions};
+use quorate_client::{Event, WatchOptions};
 use quorate_objects::kinds;
 use serde_json::json;
 use tokio::time::timeout;
@@ -36,14 +37,8 @@ pub(super) async fn begin(
         victim.impose(Condition::Link { peers, direction: Direction::Both, fault: LinkFault::Cut });
     let metadata = json!({"name": NAME, "namespace": "default"});
     let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata});
-    goal(evidence, "the majority acknowledges a write", CONVERGENCE_TIMEOUT, async || match client
-        .create(&account, &WriteOptions::default())
-        .await
-    {
-        Err(error) if !error.is_already_exists() => Err(error.into()),
-        _ => Ok(()),
-    })
-    .await;
+    let create = async || create_if_absent(&client, &account).await;
+    goal(evidence, "the majority acknowledges a write", CONVERGENCE_TIMEOUT, create).await;
     let mut delivered = async || -> Result<()> {
         while !matches!(watch.next().await?, Event::Added(object) if object.name == NAME) {}
         Ok(())

@@ -20,31 +20,23 @@ pub(super) async fn check(
     let client = cluster.client(0)?;
     // This also waits out the alarm of a master whose last write is in doubt. Until then, a majority
     // may need the master that is cut off below.
-    goal(evidence, "all masters follow a working leader", CONVERGENCE_TIMEOUT, async || {
-        all_follow_one_leader(cluster).await
-    })
-    .await;
+    let follow = async || all_follow_one_leader(cluster).await;
+    goal(evidence, "all masters follow a working leader", CONVERGENCE_TIMEOUT, follow).await;
     clients.stop_clients().await;
     let partition = match isolated {
         Some(choice) => Some(isolation::begin(cluster, choice, evidence).await?),
         None => None,
     };
     let mut etcd = cluster.etcd(0)?;
-    let mut marker = None;
-    goal(evidence, "a write is acknowledged", CONVERGENCE_TIMEOUT, async || {
+    let marker = goal(evidence, "a write is acknowledged", CONVERGENCE_TIMEOUT, async || {
         // It may be with a machine that is no master.
         etcd.move_on();
-        marker = Some(history.mark(&client, Some(etcd.clone())).await?);
-        Ok(())
+        history.mark(&client, Some(etcd.clone())).await
     })
     .await;
     let marker = marker.context("no write was acknowledged after all faults were healed")?;
-    goal(evidence, "every watcher has seen the last write", CONVERGENCE_TIMEOUT, async || {
-        let watched = history.watched().unwrap_or(marker);
-        ensure!(watched >= marker, "a watcher is at revision {watched} of {marker}");
-        Ok(())
-    })
-    .await;
+    let watched = async || history.check_watched(marker);
+    goal(evidence, "every watcher has seen the last write", CONVERGENCE_TIMEOUT, watched).await;
     drop(partition);
     goal(evidence, "pods are what was asked for", CONVERGENCE_TIMEOUT, async || {
         pods::shrink_to_fit(&client, room).await?;

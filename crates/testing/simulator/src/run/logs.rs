@@ -54,13 +54,7 @@ struct FenceLayer;
 impl<S: Subscriber> Layer<S> for FenceLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let master = world::current_machine();
-        let mut fields = Fields(FencedWrite {
-            master,
-            decided_in: 0,
-            committed_in: 0,
-            index: 0,
-            effective: false,
-        });
+        let mut fields = Fields(FencedWrite { master, ..FencedWrite::default() });
         event.record(&mut fields);
         FENCED.lock().push(fields.0);
     }

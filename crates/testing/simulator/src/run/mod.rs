@@ -23,7 +23,6 @@ use quorate_chaos::evidence::{Evidence, StepExits};
 use quorate_chaos::health::HealthRecorder;
 use quorate_chaos::history::Clock;
 use quorate_chaos::invariants::{self, Outcome, Verdict};
-use quorate_chaos::meter::Meter;
 use quorate_chaos::run::converge::has_missed_goal;
 use quorate_chaos::workload::{History, RunningClients, WorkloadOptions};
 
@@ -100,7 +99,7 @@ async fn script(
     let lasted = Box::pin(lasting::inject_all(&cluster, plan, &mut health, record)).await;
     record.evidence.health = health.history();
     lasted?;
-    let history = History::new(clock, Meter::shared(), 0);
+    let history = History::new(clock, Arc::default(), 0);
     let options = WorkloadOptions {
         clients: plan.clients,
         watchers: 1,

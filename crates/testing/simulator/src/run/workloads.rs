@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_chaos::objects::ensure_created;
 use quorate_chaos::run::{pods, wait_for};
 use quorate_chaos::target::marker;
 use quorate_client::{Client, WriteOptions};
@@ -38,13 +39,7 @@ pub(super) async fn prepare(cluster: &Cluster) -> Result<u32> {
         objects.push(deployment);
     }
     for object in &objects {
-        wait_for("an object is created", SETUP_TIMEOUT, async || {
-            match client.create(object, &WriteOptions::default()).await {
-                Err(error) if !error.is_already_exists() => Err(error.into()),
-                _ => Ok(()),
-            }
-        })
-        .await?;
+        ensure_created(&client, "an object is created", SETUP_TIMEOUT, object).await?;
     }
     for master in cluster.masters() {
         let client = cluster.client_of(&master)?;

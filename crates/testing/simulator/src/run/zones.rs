@@ -54,11 +54,8 @@ pub(super) async fn lose_zone(
     let _down: Vec<_> =
         machines.iter().map(|it| it.impose(Condition::Down(Stop::PowerLoss))).collect();
     let client = cluster.client(0)?;
-    goal(evidence, "two zones acknowledge a write", CONVERGENCE_TIMEOUT, async || {
-        history.mark(&client, None).await?;
-        Ok(())
-    })
-    .await;
+    let write = async || history.mark(&client, None).await;
+    goal(evidence, "two zones acknowledge a write", CONVERGENCE_TIMEOUT, write).await;
     let left = cluster.placements.values().filter(|it| it.zone != zone && it.role != Role::Learner);
     let wanted = left.count().min(voters(&before.members).len());
     goal(evidence, "standbys replace the lost voters", CONVERGENCE_TIMEOUT, async || {
@@ -89,21 +86,14 @@ async fn settle(
     observer: &Observer,
     evidence: &mut Evidence,
 ) -> Option<StatusResponse> {
-    let mut settled = None;
-    goal(
-        evidence,
-        "the roles follow declarations, zones and priorities",
-        SETTLE_TIMEOUT,
-        async || {
-            observer.unanimous_term(cluster).context("the masters do not name one leader")?;
-            let status = leader_status(observer)?;
-            check_roles(cluster, &status)?;
-            settled = Some(status);
-            Ok(())
-        },
-    )
-    .await;
-    settled
+    let settled = async || {
+        observer.unanimous_term(cluster).context("the masters do not name one leader")?;
+        let status = leader_status(observer)?;
+        check_roles(cluster, &status)?;
+        Ok(status)
+    };
+    let what = "the roles follow declarations, zones and priorities";
+    goal(evidence, what, SETTLE_TIMEOUT, settled).await
 }
 
 fn leader_status(observer: &Observer) -> Result<StatusResponse> {

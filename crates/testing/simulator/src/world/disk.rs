@@ -30,6 +30,7 @@ pub enum DiskFault {
     Full,
 }
 
+#[derive(Default)]
 pub(super) struct Disk {
     root: PathBuf,
     /// The number of the directory that holds the files.
@@ -41,13 +42,7 @@ pub(super) struct Disk {
 
 impl Disk {
     pub(super) fn new(root: PathBuf) -> io::Result<Self> {
-        let disk = Self {
-            root,
-            generation: 0,
-            power_losses: 0,
-            flushes: 0,
-            durable: SyncedLog::default(),
-        };
+        let disk = Self { root, ..Self::default() };
         fs::create_dir_all(disk.directory())?;
         Ok(disk)
     }

@@ -216,10 +216,6 @@ impl Machine {
         self.state.lock().conditions.values().any(|it| it == condition)
     }
 
-    pub(super) fn has_empty_disk(&self) -> bool {
-        self.has(&Condition::EmptyDisk)
-    }
-
     pub(super) fn is_frozen(&self, threads: Threads) -> bool {
         self.has(&Condition::Frozen(threads))
     }

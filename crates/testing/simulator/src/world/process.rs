@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::machine::{Machine, Threads};
+use super::machine::{Condition, Machine, Threads};
 use super::system;
 
 static NEXT_PID: AtomicU32 = AtomicU32::new(1);
@@ -90,7 +90,7 @@ impl Process {
         machine.set_pid(Some(pid));
         let launch = Launch {
             directory: machine.directory(),
-            empty_disk: machine.has_empty_disk(),
+            empty_disk: machine.has(&Condition::EmptyDisk),
             raft: raft.runtime.handle().clone(),
             terminate: terminate.clone(),
         };

@@ -213,10 +213,8 @@ impl TestCluster {
         self.change_file(|file| {
             for list in ["masters", "nodes"] {
                 let entries = file.get_mut(list).and_then(serde_json::Value::as_array_mut);
-                for entry in entries.into_iter().flatten() {
-                    if entry["name"] == name {
-                        entry["pid"] = pid.into();
-                    }
+                for entry in entries.into_iter().flatten().filter(|entry| entry["name"] == name) {
+                    entry["pid"] = pid.into();
                 }
             }
             Ok(())

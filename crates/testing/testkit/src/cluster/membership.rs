@@ -166,15 +166,13 @@ impl TestCluster {
         };
         let mut asked_before = false;
         wait_for(&format!("addition of {name}"), WAIT_TIMEOUT, async || {
-            let added = self.admin()?.add_member(request.clone()).await;
-            match added {
+            match self.admin()?.add_member(request.clone()).await {
                 // An earlier attempt whose answer was lost.
                 Err(error) if asked_before && error.is_already_exists() => Ok(()),
-                Err(error) => {
+                added => {
                     asked_before = true;
-                    Err(error.into())
+                    Ok(added.map(drop)?)
                 }
-                Ok(_) => Ok(()),
             }
         })
         .await?;

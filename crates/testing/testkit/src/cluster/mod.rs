@@ -13,7 +13,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -230,12 +230,9 @@ impl TestCluster {
             _ports: None,
             _temp: None,
         };
-        let idle: Vec<String> = cluster
-            .pids()?
-            .into_iter()
-            .filter(|(_, pid)| !cluster.is_alive(*pid))
-            .map(|(name, _)| name)
-            .collect();
+        let mut idle = cluster.pids()?;
+        idle.retain(|_, pid| !cluster.is_alive(*pid));
+        let idle: Vec<String> = idle.into_keys().collect();
         let dir = cluster.dir.display();
         ensure!(
             idle.is_empty(),
@@ -257,10 +254,8 @@ impl TestCluster {
         let dir = self.dir.display().to_string();
         let args = [&["up", "--dir", &dir], more].concat();
         let up = self.run(binary, &args, None).await?;
-        if up.code == Some(0) {
-            return Ok(());
-        }
-        bail!("{up}\n{}", self.logs());
+        ensure!(up.code == Some(0), "{up}\n{}", self.logs());
+        Ok(())
     }
 
     /// Starts what is not running, and waits until all is ready.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_client::ListOptions;
 use serde_json::json;
@@ -72,18 +73,10 @@ impl TestCluster {
     /// The same of those daemons that answer soon: one may be killed or paused.
     pub async fn visible_containers(&self) -> Vec<Container> {
         let label = [self.label()];
-        let looks = self.daemons().into_iter().map(|daemon| {
-            let label = label.clone();
-            // Task "glance": ends with the look, which has a limit.
-            tokio::spawn(async move { timeout(LIST_TIMEOUT, daemon.containers(&label)).await })
-        });
-        let mut all = Vec::new();
-        for look in looks.collect::<Vec<_>>() {
-            if let Ok(Ok(Ok(containers))) = look.await {
-                all.extend(containers);
-            }
-        }
-        all
+        let daemons = self.daemons();
+        let looks = daemons.iter().map(|daemon| timeout(LIST_TIMEOUT, daemon.containers(&label)));
+        // Past the timeout and the listing's own error.
+        join_all(looks).await.into_iter().flatten().flatten().flatten().collect()
     }
 
     /// Waits until no container of a deleted or terminating pod is left. Call it before listing

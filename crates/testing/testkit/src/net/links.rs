@@ -94,7 +94,6 @@ pub type Addresses = Arc<HashMap<IpAddr, String>>;
 /// The proxies in front of all masters. Dropping it closes them.
 pub struct Links {
     rules: Arc<watch::Sender<Rules>>,
-    cancel: CancellationToken,
     _tasks: JoinSet<()>,
 }
 
@@ -114,7 +113,6 @@ impl Links {
         addresses: Addresses,
     ) -> Self {
         let rules = Arc::new(watch::Sender::new(Rules::new()));
-        let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
         for destination in destinations {
             let proxy = Proxy {
@@ -123,14 +121,11 @@ impl Links {
                 processes: Arc::clone(&processes),
                 addresses: Arc::clone(&addresses),
             };
-            let cancel = cancel.clone();
             // Task "proxy": it ends when the links are dropped; a port that is taken shows as a
             // cluster that does not come up.
-            tasks.spawn(async move {
-                cancel.run_until_cancelled(proxy.run()).await;
-            });
+            tasks.spawn(proxy.run());
         }
-        Self { rules, cancel, _tasks: tasks }
+        Self { rules, _tasks: tasks }
     }
 
     /// Sets a rule for what `from` sends to `to`, beside those that are set there already;
@@ -156,12 +151,6 @@ impl Links {
     /// Removes all rules.
     pub fn heal(&self) {
         self.rules.send_modify(Rules::clear);
-    }
-}
-
-impl Drop for Links {
-    fn drop(&mut self) {
-        self.cancel.cancel();
     }
 }
 
@@ -332,10 +321,7 @@ impl Direction {
         let take = async {
             let mut buffer = vec![0; CHUNK];
             let mut due = Instant::now();
-            while let Ok(size) = from.read(&mut buffer).await {
-                if size == 0 {
-                    break;
-                }
+            while let Ok(size @ 1..) = from.read(&mut buffer).await {
                 let rule = self.rule();
                 let lost = rule.loss > 0.0 && rand::random_bool(rule.loss.min(1.0));
                 let late = if lost { RETRANSMISSION } else { Duration::ZERO };

@@ -85,8 +85,7 @@ async fn what_is_cut_arrives_when_it_heals() -> Result<()> {
 
 #[tokio::test]
 async fn a_slow_link_that_is_cut_stays_cut() -> Result<()> {
-    let (advertised, real) = (closed_address()?, closed_address()?);
-    let links = links(advertised, real);
+    let links = links(closed_address()?, closed_address()?);
     let slow = |delay, loss| Rule { delay: Duration::from_millis(delay), loss, ..Rule::default() };
     let cut = Rule { cut: true, ..Rule::default() };
     let rule = || links.rules.borrow().get(&(CLIENTS.to_owned(), "m1".to_owned())).copied();

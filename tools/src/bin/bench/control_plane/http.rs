@@ -1,7 +1,6 @@
 //! HTTP/1.1 client for JSON APIs over mTLS. Every system is measured with it, and it shares no code
 //! with Quorate's own client.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -9,6 +8,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
+use parking_lot::Mutex;
 use quorate_net_util::http1::{self, SendRequest};
 use quorate_testkit::Certificates;
 use quorate_tools::tls::Connector;
@@ -85,22 +85,17 @@ impl Client {
         let (head, body) = connection.send_request(request).await?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
         let body = body.map_err(anyhow::Error::from_boxed)?.to_bytes();
-        self.idle().push(connection);
+        self.idle.lock().push(connection);
         Ok((head.status, body))
     }
 
     async fn connection(&self) -> Result<Connection> {
-        let take = || self.idle().pop();
+        let take = || self.idle.lock().pop();
         while let Some(mut connection) = take() {
             if connection.ready().await.is_ok() {
                 return Ok(connection);
             }
         }
         Ok(http1::connect(self.tls.connect(&self.url).await?).await?)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        // A push or pop cannot be left half done.
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

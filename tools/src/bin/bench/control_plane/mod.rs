@@ -23,11 +23,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_testkit::process;
-use quorate_tools::comparison::Comparison;
-use quorate_tools::driver::{self, JsonOption, Results, VersusOption};
+use quorate_tools::comparison::{Comparison, Report};
+use quorate_tools::driver::{self, JsonOption, VersusOption};
 use quorate_tools::hardware::{Hardware, HardwareOption};
 use quorate_tools::processes::{Processes, version};
-use serde_json::Value;
 
 use interface::{ControlPlane, NODE_PODS};
 use kubernetes::Kubernetes;
@@ -105,35 +104,6 @@ impl Args {
     }
 }
 
-/// The comparison, with the size of the load.
-struct Report {
-    nodes: usize,
-    pods: usize,
-    clients: usize,
-    figures: Comparison<System>,
-}
-
-impl Results for Report {
-    fn is_empty(&self) -> bool {
-        self.figures.is_empty()
-    }
-
-    fn to_json(&self) -> Value {
-        let mut json = self.figures.to_json();
-        json["nodes"] = self.nodes.into();
-        json["pods"] = self.pods.into();
-        json["clients"] = self.clients.into();
-        json
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { nodes, pods, clients, figures } = self;
-        write!(f, "{pods} pods, {nodes} nodes, {clients} clients\n\n{figures}")
-    }
-}
-
 pub async fn run(args: &Args) -> Result<()> {
     let (nodes, pods) = (args.nodes.get(), args.pods.get());
     // The failover test creates pods too.
@@ -153,8 +123,11 @@ pub async fn run(args: &Args) -> Result<()> {
         versions.insert(system, version);
     }
     let figures = Comparison::new(System::Quorate, versions);
-    let report = Report { nodes, pods, clients: args.clients.get(), figures };
-    let work = async |report: &mut Report| Box::pin(run_rounds(args, &mut report.figures)).await;
+    let clients = args.clients.get();
+    let heading = format!("{pods} pods, {nodes} nodes, {clients} clients");
+    let sizes = vec![("nodes", nodes), ("pods", pods), ("clients", clients)];
+    let report = Report { heading, sizes, figures };
+    let work = async |report: &mut Report<_>| Box::pin(run_rounds(args, &mut report.figures)).await;
     driver::run("control-plane", args.json.file.as_deref(), report, work).await
 }
 

@@ -8,7 +8,7 @@ fn each_missed_requirement_fails_the_run() {
         figures.add("quorate", &row(LEADER_MEMORY, 1000), "MB", mb);
         figures.add("quorate", &row(CHANGE_CPU, 100), "ms", 10.0);
         figures.add("quorate", &row(CHANGE_CPU, 1000), "ms", cpu);
-        Report { nodes: 500, pods_per_node: 1, figures }.check()
+        check(&figures)
     };
     check(250.0, 12.9).unwrap();
     assert!(check(251.0, 12.9).unwrap_err().to_string().contains(LEADER_MEMORY));

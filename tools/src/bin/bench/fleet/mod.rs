@@ -7,7 +7,6 @@ mod session;
 mod testbed;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::num::NonZero;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,10 +17,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_metrics::percentile;
 use quorate_testkit::process;
-use quorate_tools::comparison::Comparison;
-use quorate_tools::driver::{self, JsonOption, Results, VersusOption};
+use quorate_tools::comparison::{Comparison, Report};
+use quorate_tools::driver::{self, JsonOption, VersusOption};
 use quorate_tools::processes::{Processes, version};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::control_plane::Record;
 use crate::control_plane::interface::ControlPlane as _;
@@ -67,55 +66,24 @@ pub struct Args {
     json: JsonOption,
 }
 
-struct Report {
-    nodes: u16,
-    pods_per_node: u16,
-    figures: Comparison<&'static str>,
-}
-
-impl Report {
-    /// Fails if a requirement is missed. They apply to at most 500 nodes with one pod each.
-    fn check(&self) -> Result<()> {
-        if self.nodes > 500 || self.pods_per_node > 1 {
-            return Ok(());
-        }
-        let median = |name: &str, services: u16| self.figures.median(&row(name, services));
-        if let Some(mb) = median(LEADER_MEMORY, 1000) {
-            ensure!(mb <= MAX_LEADER_MB, "the {LEADER_MEMORY} is {mb:.0} MB, over {MAX_LEADER_MB}");
-        }
-        if let Some((few, many)) = median(CHANGE_CPU, 100).zip(median(CHANGE_CPU, 1000)) {
-            ensure!(
-                many <= few * MAX_CPU_RATIO,
-                "the {CHANGE_CPU} is {many:.1} ms with 1,000 Services, over {MAX_CPU_RATIO} times \
-                 the {few:.1} ms with 100"
-            );
-        }
-        Ok(())
+/// Fails if a requirement is missed.
+fn check(figures: &Comparison<&str>) -> Result<()> {
+    let median = |name: &str, services: u16| figures.median(&row(name, services));
+    if let Some(mb) = median(LEADER_MEMORY, 1000) {
+        ensure!(mb <= MAX_LEADER_MB, "the {LEADER_MEMORY} is {mb:.0} MB, over {MAX_LEADER_MB}");
     }
+    if let Some((few, many)) = median(CHANGE_CPU, 100).zip(median(CHANGE_CPU, 1000)) {
+        ensure!(
+            many <= few * MAX_CPU_RATIO,
+            "the {CHANGE_CPU} is {many:.1} ms with 1,000 Services, over {MAX_CPU_RATIO} times \
+                 the {few:.1} ms with 100"
+        );
+    }
+    Ok(())
 }
 
 fn row(name: &str, services: u16) -> String {
     format!("{services} Services: {name}")
-}
-
-impl Results for Report {
-    fn is_empty(&self) -> bool {
-        self.figures.is_empty()
-    }
-
-    fn to_json(&self) -> Value {
-        let mut json = self.figures.to_json();
-        json["nodes"] = self.nodes.into();
-        json["pods_per_node"] = self.pods_per_node.into();
-        json
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { nodes, pods_per_node, figures } = self;
-        write!(f, "Nodes: {nodes}; pods per node: {pods_per_node}\n\n{figures}")
-    }
 }
 
 pub async fn run(args: &Args) -> Result<()> {
@@ -129,8 +97,11 @@ pub async fn run(args: &Args) -> Result<()> {
         versions.insert(*system, version(binary).await?);
     }
     let figures = Comparison::new("quorate", versions);
-    let report = Report { nodes: args.nodes, pods_per_node: args.pods_per_node, figures };
-    let work = async |report: &mut Report| -> Result<()> {
+    let (nodes, pods) = (usize::from(args.nodes), usize::from(args.pods_per_node));
+    let heading = format!("Nodes: {nodes}; pods per node: {pods}");
+    let report =
+        Report { heading, sizes: vec![("nodes", nodes), ("pods_per_node", pods)], figures };
+    let work = async |report: &mut Report<&'static str>| -> Result<()> {
         for (round, system) in report.figures.schedule(args.rounds.get()) {
             for &services in &args.services {
                 eprintln!("round {round} of {}: {system}, {services} Services", args.rounds);
@@ -140,7 +111,8 @@ pub async fn run(args: &Args) -> Result<()> {
                 Box::pin(run_one(&binaries[system], services, args, &mut record)).await?;
             }
         }
-        report.check()
+        // The requirements apply to at most 500 nodes with one pod each.
+        if nodes <= 500 && pods == 1 { check(&report.figures) } else { Ok(()) }
     };
     driver::run("fleet", args.json.file.as_deref(), report, work).await
 }

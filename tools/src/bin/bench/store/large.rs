@@ -24,7 +24,8 @@ pub async fn measure(
     report: &mut Report,
 ) -> Result<()> {
     let kind = servers.kind;
-    let label = |what: &str| format!("{keys} keys: {what}");
+    let mut add =
+        |what: &str, unit, value| report.add(kind, &format!("{keys} keys: {what}"), unit, value);
     let loads = [Workload::Put, Workload::LinearizableGet];
     let mut before = Vec::new();
     for load in loads {
@@ -33,28 +34,18 @@ pub async fn measure(
     }
     let loading = Instant::now();
     workload::fill(&servers.all, keys).await?;
-    report.add(kind, &label("load"), "s", loading.elapsed().as_secs_f64());
-    report.add(kind, &label("on disk, three servers"), "MB", servers.disk_mb());
-    report.add(kind, &label("memory, three servers"), "MB", servers.processes()?.resident_mb()?);
+    add("load", "s", loading.elapsed().as_secs_f64());
+    add("on disk, three servers", "MB", servers.disk_mb());
+    add("memory, three servers", "MB", servers.processes()?.resident_mb()?);
     for (load, before) in loads.into_iter().zip(before) {
         let done = workload::run(&servers.all, load, CLIENTS, time).await?;
         let after = done.latencies.percentile(0.5);
-        report.add(
-            kind,
-            &label(&format!("{load}, {CLIENTS} clients: rate")),
-            "/s",
-            done.latencies.per_second(),
-        );
-        report.add(
-            kind,
-            &label(&format!("{load}: median, times that of few keys")),
-            "x",
-            after / before,
-        );
+        add(&format!("{load}, {CLIENTS} clients: rate"), "/s", done.latencies.per_second());
+        add(&format!("{load}: median, times that of few keys"), "x", after / before);
     }
     let restarting = Instant::now();
     servers.restart().await?;
-    report.add(kind, &label("restart of all to serving"), "s", restarting.elapsed().as_secs_f64());
+    add("restart of all to serving", "s", restarting.elapsed().as_secs_f64());
     let joining = Instant::now();
     let server = servers.replace_one().await?;
     wait_for("a new member with all keys", CATCH_UP_TIMEOUT, async || {
@@ -64,6 +55,6 @@ pub async fn measure(
         Ok(())
     })
     .await?;
-    report.add(kind, &label("a new member has all"), "s", joining.elapsed().as_secs_f64());
+    add("a new member has all", "s", joining.elapsed().as_secs_f64());
     Ok(())
 }

@@ -60,12 +60,8 @@ impl Latencies {
         Self { millis: all.iter().map(|time| time.as_secs_f64() * 1e3).collect(), elapsed }
     }
 
-    pub fn count(&self) -> usize {
-        self.millis.len()
-    }
-
     pub fn per_second(&self) -> f64 {
-        self.count() as f64 / self.elapsed.as_secs_f64()
+        self.millis.len() as f64 / self.elapsed.as_secs_f64()
     }
 
     /// In milliseconds; `share` 0.5 is the median.
@@ -164,18 +160,12 @@ pub async fn fill(servers: &[Server], keys: usize) -> Result<()> {
         let (from, to) = (number * chunk, ((number + 1) * chunk).min(keys));
         // Task "bench fill": its failure is the run's.
         tasks.spawn(async move {
-            let mut next = from;
-            while next < to {
-                let until = (next + FILL_OPS).min(to);
+            for next in (from..to).step_by(FILL_OPS) {
                 // Beside the keys that the loads work on.
-                let ops = (next..until).map(|n| client::put(KEY_SPACE + n as u64));
-                let success = ops
-                    .map(|put| pb::RequestOp {
-                        request: Some(pb::request_op::Request::RequestPut(put)),
-                    })
-                    .collect();
+                let puts = (next..to).take(FILL_OPS).map(|n| client::put(KEY_SPACE + n as u64));
+                let requests = puts.map(pb::request_op::Request::RequestPut);
+                let success = requests.map(|put| pb::RequestOp { request: Some(put) }).collect();
                 kv.txn(pb::TxnRequest { success, ..Default::default() }).await?;
-                next = until;
             }
             Ok(())
         });
