@@ -19,9 +19,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Status, Streaming};
 
-/// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
-/// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a hash request, for which the server reads its whole history.
 const HASH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +30,6 @@ pub const COMPACTED: &str = "required revision has been compacted";
 /// The outcome of an etcd request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CallOutcome<T> {
-    /// With its answer.
     Done(T),
     /// Certainly not carried out.
     Refused(String),
@@ -130,7 +127,6 @@ impl Etcd {
         self.ended(kv.put(request)).await.map(|put| put.header.unwrap_or_default().revision)
     }
 
-    /// Carries a transaction out.
     pub async fn txn(&mut self, request: pb::TxnRequest) -> CallOutcome<pb::TxnResponse> {
         let mut kv = KvClient::new(self.channel());
         self.ended(async { kv.txn(request).await }).await
@@ -331,7 +327,6 @@ pub fn end_of(prefix: &str) -> Vec<u8> {
     end
 }
 
-/// Text of a key or a value.
 #[must_use]
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()

@@ -23,7 +23,6 @@ impl Clock {
         Self(Instant::now())
     }
 
-    /// Now.
     #[must_use]
     pub fn now(&self) -> Nanos {
         nanos(self.0.elapsed())
@@ -34,14 +33,11 @@ impl Clock {
 /// had no effect, and the verdict on refused writes looks at them separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation<I, O> {
-    /// Who asked.
     pub client: u32,
-    /// When the call began.
     pub sent: Nanos,
     /// When the answer was there. `None`: nobody knows whether it was carried out, and if so,
     /// it may have been at any time after `sent`.
     pub answered: Option<Nanos>,
-    /// What was asked.
     pub input: I,
     /// What was answered; `None` exactly when `answered` is.
     pub output: Option<O>,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::Nanos;
 
-/// Length of one bucket.
 pub const BUCKET_MS: u64 = 100;
 const BUCKET: Nanos = BUCKET_MS * 1_000_000;
 
@@ -24,11 +23,8 @@ pub enum CallKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Bucket {
-    /// Answered.
     pub answered: u32,
-    /// Refused.
     pub refused: u32,
-    /// Unknown.
     pub unknown: u32,
     /// The slowest answer, in microseconds.
     pub slowest_us: u64,
@@ -36,14 +32,12 @@ pub struct Bucket {
     pub total_us: u64,
 }
 
-/// Counts calls.
 #[derive(Debug, Default)]
 pub struct Meter {
     buckets: Mutex<Vec<Bucket>>,
 }
 
 impl Meter {
-    /// Counts one call.
     pub fn count(&self, sent: Nanos, ended: Nanos, kind: CallKind) {
         let mut buckets = self.buckets.lock();
         let index = usize::try_from(ended / BUCKET).unwrap_or(0);
@@ -81,7 +75,6 @@ impl Bucket {
         buckets.iter().copied().fold(Self::default(), Self::and)
     }
 
-    /// Both together.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {

@@ -23,18 +23,15 @@ pub enum FileClass {
     Sst,
     /// CURRENT of the log or the state.
     Current,
-    /// `log.extent`.
     Extent,
     /// `identity.json` or its copy.
     Identity,
     /// Any file of a Raft snapshot.
     Snapshot,
-    /// Any other file.
     Other,
 }
 
 impl FileClass {
-    /// Every class.
     pub const ALL: [Self; 8] = [
         Self::Wal,
         Self::Manifest,

@@ -40,7 +40,6 @@ pub enum DamageKind {
 }
 
 impl DamageKind {
-    /// Every kind.
     pub const ALL: [Self; 7] = [
         Self::Flip,
         Self::ZeroRange,
@@ -55,9 +54,7 @@ impl DamageKind {
 /// A damage that has changed a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Damage {
-    /// What happened.
     pub kind: DamageKind,
-    /// The file's class.
     pub class: FileClass,
     /// The file, relative to the data directory.
     pub path: PathBuf,

@@ -118,13 +118,11 @@ impl Disk {
         Ok(self.shared.tree.lock().flip_bit(random)?)
     }
 
-    /// Number of syncs so far.
     #[must_use]
     pub fn syncs(&self) -> u64 {
         self.shared.syncs.load(Relaxed)
     }
 
-    /// Begins a fault.
     pub fn inject(&self, disk_fault: DiskFault) {
         let shared = &self.shared;
         match disk_fault {
@@ -138,7 +136,6 @@ impl Disk {
         }
     }
 
-    /// Ends every fault.
     pub fn heal(&self) {
         self.shared.syncs_fail.store(false, Relaxed);
         self.shared.writes_fail.store(false, Relaxed);

@@ -18,7 +18,6 @@ pub struct FlowHistory {
 /// The traffic between the injection of a step's faults and the start of their healing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowStep {
-    /// The faults.
     pub faults: String,
     /// When the step began.
     pub from: Nanos,
@@ -33,10 +32,7 @@ pub struct FlowStep {
 /// A request that failed, timed out or got a wrong response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowFailure {
-    /// The flow's name.
     pub flow: String,
-    /// When the request was sent.
     pub sent: Nanos,
-    /// What went wrong.
     pub error: String,
 }

@@ -22,37 +22,30 @@ pub struct GuestbookHistory {
 /// An entry that was acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcknowledgedRow {
-    /// The Compose project.
     pub project: String,
     /// The entry's text; unique.
     pub row: u64,
-    /// When the response arrived.
     pub at: Nanos,
 }
 
 /// A read of all entries from the database that the project uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableRead {
-    /// The Compose project.
     pub project: String,
     /// The step that came before.
     pub after: String,
     /// When the read began.
     pub sent: Nanos,
-    /// The entries.
     pub rows: Vec<u64>,
 }
 
 /// A PostgreSQL data directory that was found on a machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataDirectory {
-    /// The Compose project.
     pub project: String,
     /// The step that came before.
     pub after: String,
-    /// The machine.
     pub machine: String,
-    /// The path there.
     pub path: String,
     /// PostgreSQL's system identifier, which each `initdb` chooses anew.
     pub system_id: String,
@@ -61,7 +54,6 @@ pub struct DataDirectory {
 /// The running containers around a network outage of one machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// The fault.
     pub fault: String,
     /// The machine that was cut off.
     pub machine: String,

@@ -32,7 +32,6 @@ pub struct Reported {
 /// One master's verdict.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct VerdictSample {
-    /// When the response arrived.
     pub at: Nanos,
     pub master: String,
     pub tolerance: u32,

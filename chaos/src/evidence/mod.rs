@@ -31,7 +31,6 @@ pub struct Evidence {
     pub lists: Vec<Operation<ListInput, ListOutput>>,
     /// Writes of single keys by what was answered.
     pub writes: Writes,
-    /// What watchers saw.
     pub watches: Vec<WatchLog>,
     /// Reads of all keys at one revision.
     #[serde(default)]
@@ -128,7 +127,6 @@ pub struct Writes {
 /// One write of one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
-    /// Which key.
     pub key: String,
     /// Its new value, unique; `None`: it was deleted.
     pub value: Option<u64>,
@@ -139,7 +137,6 @@ pub struct Write {
 /// What one watcher saw.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchLog {
-    /// Who watched.
     pub name: String,
     /// Keys with this prefix.
     pub prefix: String,
@@ -152,11 +149,8 @@ pub struct WatchLog {
 /// Something that a watcher saw.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchItem {
-    /// A change.
     Change {
-        /// Revision of the change.
         revision: u64,
-        /// Which key.
         key: String,
         /// Its new value; `None`: it was deleted.
         value: Option<u64>,
@@ -195,11 +189,8 @@ impl WatchLog {
 /// A read of all keys at one revision, with its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevisionRead {
-    /// When it was sent.
     pub sent: Nanos,
-    /// When the answer came.
     pub answered: Nanos,
-    /// Which revision.
     pub revision: u64,
     /// Of the keys with their revisions, versions and leases; `None`: it was refused as compacted.
     pub digest: Option<u64>,
@@ -208,7 +199,6 @@ pub struct RevisionRead {
 /// A wish to forget all that is before a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compaction {
-    /// When it was sent.
     pub sent: Nanos,
     /// When it was acknowledged; `None`: it may or may not have been done.
     pub acknowledged: Option<Nanos>,
@@ -219,11 +209,9 @@ pub struct Compaction {
 /// Contents of one member, or a part of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberContents {
-    /// Which member.
     pub member: String,
     /// Which part, for instance a kind of objects.
     pub part: String,
-    /// At which revision.
     pub revision: u64,
     /// Key to a digest of its value and revisions.
     pub contents: BTreeMap<String, String>,
@@ -246,9 +234,7 @@ impl MemberContents {
 /// The status that a master reported at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterObservation {
-    /// When.
     pub at: Nanos,
-    /// Which master.
     pub master: String,
     /// Process id: a new one is a new life.
     pub pid: u32,
@@ -263,9 +249,7 @@ pub struct MasterObservation {
 /// One master's answer to a linearizable read of the marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkerRead {
-    /// When.
     pub at: Nanos,
-    /// Which master.
     pub master: String,
     /// Did it have the marker?
     pub found: bool,
@@ -274,9 +258,7 @@ pub struct MarkerRead {
 /// One run of `quorate status`, with what the harness knew at the time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusSample {
-    /// When it started.
     pub from: Nanos,
-    /// When it exited.
     pub until: Nanos,
     /// The `health` that it printed.
     pub health: String,
@@ -291,18 +273,14 @@ pub struct StatusSample {
 /// A period in which a master may have run on an empty, an older or a damaged disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskSwap {
-    /// Which master.
     pub master: String,
-    /// Its beginning.
     pub from: Nanos,
-    /// Its end.
     pub until: Nanos,
 }
 
 /// A check made during an operator's fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    /// Of what.
     pub kind: CheckKind,
     /// What was wrong; `None` when it passed.
     pub failure: Option<String>,
@@ -332,7 +310,6 @@ pub enum CheckKind {
 /// A write of leader work that a master applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencedWrite {
-    /// Which master applied it.
     pub master: String,
     /// The term whose leader decided it.
     pub decided_in: u64,
@@ -358,15 +335,12 @@ pub struct Resources {
 /// A pod at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodObservation {
-    /// Revision of the change.
     pub revision: u64,
-    /// The pod's identity.
     pub uid: String,
     /// `namespace/name`
     pub name: String,
     /// The node it is bound to.
     pub node: Option<String>,
-    /// What it asks for.
     pub requests: Resources,
     /// Is it over (Succeeded or Failed)?
     pub finished: bool,
@@ -375,10 +349,8 @@ pub struct PodObservation {
     /// The UID of its controller.
     #[serde(default)]
     pub owner: Option<String>,
-    /// Is it ready?
     #[serde(default)]
     pub ready: bool,
-    /// Has its deletion begun?
     #[serde(default)]
     pub deleting: bool,
 }
@@ -386,7 +358,6 @@ pub struct PodObservation {
 /// A container of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Container {
-    /// Its id.
     pub id: String,
     /// The node that runs it.
     pub node: String,
@@ -398,7 +369,6 @@ pub struct Container {
     pub name: String,
     /// When it started last.
     pub started_at: String,
-    /// Is it running?
     pub running: bool,
     /// Must this pod's name be unique among what runs (StatefulSet)?
     pub stateful: bool,
@@ -407,20 +377,16 @@ pub struct Container {
 /// All containers at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSample {
-    /// When.
     pub at: Nanos,
-    /// What was there.
     pub containers: Vec<Container>,
 }
 
 /// A time in which only masters suffered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SteadyWindow {
-    /// The faults.
     pub faults: String,
     /// Containers that nobody had a reason to touch, before.
     pub before: Vec<Container>,
-    /// And after.
     pub after: Vec<Container>,
     /// Pods that were created meanwhile to replace theirs, as `namespace/name`.
     #[serde(default)]
@@ -433,7 +399,6 @@ pub struct SteadyWindow {
 /// Requests to a service in a time in which only masters suffered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficWindow {
-    /// The faults.
     pub faults: String,
     /// Requests that have ended.
     pub sent: u64,
@@ -449,16 +414,13 @@ pub struct TrafficWindow {
 /// The processes that exited unexpectedly after a step without disk faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepExits {
-    /// The faults.
     pub faults: String,
-    /// The processes.
     pub ended: Vec<String>,
 }
 
 /// Panics of one process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Panics {
-    /// The process.
     pub process: String,
     /// Where each was, and what it said.
     pub messages: Vec<String>,
@@ -467,11 +429,8 @@ pub struct Panics {
 /// The newest term before and after a step that gave no reason for an election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuietStep {
-    /// The faults.
     pub faults: String,
-    /// Before.
     pub before: u64,
-    /// And after.
     pub after: u64,
     /// How late a sleeper was woken in this step or the one before, in milliseconds.
     #[serde(default)]
@@ -481,7 +440,6 @@ pub struct QuietStep {
 /// One client's tenure of a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockHold {
-    /// Which lock.
     pub lock: String,
     /// The revision at which it was taken.
     pub token: u64,
@@ -498,18 +456,14 @@ pub struct LockHold {
 /// A write that was acknowledged under a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardedWrite {
-    /// Which lock.
     pub lock: String,
-    /// The holder's token.
     pub token: u64,
-    /// Revision of the write.
     pub revision: u64,
 }
 
 /// What a complete Job says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCount {
-    /// Its name.
     pub name: String,
     /// Completions that were asked for.
     pub wanted: u64,
@@ -522,7 +476,6 @@ pub struct JobCount {
 /// Runs of a CronJob that is due every minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CronRuns {
-    /// When it was made.
     pub from: Nanos,
     /// When its runs were counted.
     pub until: Nanos,
@@ -535,7 +488,6 @@ pub struct CronRuns {
 /// Something that had to come about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Convergence {
-    /// What.
     pub what: String,
     /// Milliseconds it took; `None`: it did not come about.
     pub took_ms: Option<u64>,

@@ -22,7 +22,6 @@ pub struct OrdinaryHistory {
     pub pod_streams: BTreeMap<String, Stream<Sequence>>,
 }
 
-/// The type of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Verb {
     /// Creates an object with `generateName`, whose list holds the ID.
@@ -38,13 +37,11 @@ pub enum Verb {
 /// One request, which was sent once.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// Its type.
     pub verb: Verb,
     /// For a write, an ID that is unique together with the verb. For a read, the resource.
     pub id: String,
     /// When it was in flight.
     pub time: Range<Nanos>,
-    /// Why it failed.
     pub error: Option<String>,
 }
 
@@ -62,9 +59,7 @@ pub struct Stream<T> {
 /// A watch event, identified by the write that caused it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Event {
-    /// The write's type.
     pub verb: Verb,
-    /// The write's ID.
     pub id: String,
     /// The object's `resourceVersion`.
     pub revision: u64,

@@ -70,7 +70,6 @@ impl FailureMode {
     }
 }
 
-/// What to measure.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How often, per way.
@@ -102,7 +101,6 @@ pub struct Series {
 /// The measurements of a failover benchmark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Results {
-    /// One per system, way and goal.
     pub series: Vec<Series>,
     /// Writes that were not acknowledged after an orderly end, by system.
     pub failed_writes: BTreeMap<String, u64>,
@@ -247,7 +245,6 @@ impl Results {
         FailureMode::value_variants().iter().copied().filter_map(both).collect()
     }
 
-    /// A table for people.
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = format!(

@@ -58,7 +58,6 @@ pub(super) struct Delays {
 
 pub(super) type Shared = Arc<Mutex<Samples>>;
 
-/// Running clients.
 #[derive(Debug)]
 pub(super) struct Probe {
     clock: Clock,

@@ -30,15 +30,12 @@ use operators::Undo;
 pub struct InjectedFault {
     /// What was done.
     pub fault: String,
-    /// To which processes.
     pub victims: Vec<String>,
-    /// When it began.
     pub from: Nanos,
     /// When it was healed.
     pub until: Nanos,
     /// Did masters alone suffer?
     pub spares_nodes: bool,
-    /// Was a clock turned?
     #[serde(default)]
     pub turns_clock: bool,
     /// Why it could not be carried out.
@@ -69,7 +66,6 @@ pub enum Heal {
     Replace(String),
     /// Remove the master that was added.
     Shrink(String),
-    /// Start the process again.
     Start(String),
     /// The same after what was not synced is gone from its disk.
     StartAfterCrash(String),
@@ -79,13 +75,11 @@ pub enum Heal {
     Continue(String),
     /// Abort the tasks that stall processes.
     StopStalling(JoinSet<()>),
-    /// Start the node's Docker daemon again.
     StartDocker(String),
     /// Let it go on.
     ContinueDocker(String),
     /// Heal the link of the node's host.
     Plug(String),
-    /// Turn the process's clock back to what it was.
     Clock(String),
     /// Remove the rule for what the first sends to the second.
     Link(String, String),

@@ -37,11 +37,9 @@ pub enum Outcome {
 /// An invariant with what became of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Short name.
     pub name: String,
     /// The invariant, in one sentence.
     pub promise: String,
-    /// What became of it.
     pub outcome: Outcome,
     /// How many things were looked at.
     pub checked: usize,
@@ -57,7 +55,6 @@ pub struct Verdict {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Steps {
-    /// Judged.
     pub judged: usize,
     /// Skipped, because they failed while the test machine was stalled.
     pub stalled: usize,

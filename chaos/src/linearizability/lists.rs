@@ -13,14 +13,10 @@ pub struct Lists;
 pub enum ListInput {
     /// Put an element at the end.
     Append {
-        /// Which list.
         list: String,
-        /// The element.
         element: u64,
     },
-    /// Read all of it.
     Read {
-        /// Which list.
         list: String,
     },
 }
@@ -28,7 +24,6 @@ pub enum ListInput {
 /// Answered by a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListOutput {
-    /// Appended.
     Done,
     /// All elements, oldest first.
     Elements(Vec<u64>),

@@ -27,9 +27,7 @@ pub use transactions::{TransactionInput, TransactionOutput, Transactions};
 
 /// A sequential specification.
 pub trait Model {
-    /// What can be asked.
     type Input: Clone + Debug;
-    /// What can be answered.
     type Output: Clone + Debug;
     /// The state between two operations. The default is that before all of them.
     type State: Clone + Default + Eq + Hash + Debug;
@@ -56,7 +54,6 @@ pub trait Model {
 pub struct Budget {
     /// Most configurations to look at; bounds memory too.
     pub configurations: usize,
-    /// Longest time.
     pub time: Duration,
 }
 

@@ -21,43 +21,32 @@ pub struct Versioned {
 /// Asked of a register.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegisterInput {
-    /// Read it.
     Read {
-        /// Which.
         key: String,
     },
     /// Make it, if there is nothing.
     Create {
-        /// Which.
         key: String,
-        /// Its first value.
         value: u64,
     },
     /// Replace what it holds, whatever that is: an object must be there.
     Write {
-        /// Which.
         key: String,
-        /// The new value.
         value: u64,
     },
     /// Write it if it was last changed at `expected`.
     CompareAndSet {
-        /// Which.
         key: String,
         /// The revision it must be at.
         expected: u64,
-        /// The new value.
         value: u64,
     },
-    /// Remove it.
     Delete {
-        /// Which.
         key: String,
     },
 }
 
 impl RegisterInput {
-    /// Which register.
     #[must_use]
     pub fn key(&self) -> &str {
         match self {
@@ -79,7 +68,6 @@ pub enum RegisterOutput {
     Written(u64),
     /// It was at another revision.
     Mismatch,
-    /// Removed.
     Deleted,
     /// There was nothing to remove or to replace.
     Missing,
@@ -88,7 +76,6 @@ pub enum RegisterOutput {
 /// What is known of the revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RevisionIs {
-    /// This one.
     Known(u64),
     /// Some revision after this one: the writer's answer was lost.
     After(u64),

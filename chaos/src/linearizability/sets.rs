@@ -13,35 +13,17 @@ pub struct Sets;
 /// Asked of a set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetInput {
-    /// Put an element in.
-    Add {
-        /// Which set.
-        set: String,
-        /// The element.
-        element: u64,
-    },
-    /// Take an element out.
-    Remove {
-        /// Which set.
-        set: String,
-        /// The element.
-        element: u64,
-    },
-    /// Read all elements.
-    Read {
-        /// Which set.
-        set: String,
-    },
+    Add { set: String, element: u64 },
+    Remove { set: String, element: u64 },
+    Read { set: String },
 }
 
 /// Answered by a set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetOutput {
-    /// Carried out.
     Done,
     /// It was there already (Add), or was not there (Remove).
     Unchanged,
-    /// All elements.
     Elements(BTreeSet<u64>),
 }
 

@@ -15,17 +15,14 @@ pub struct Transactions;
 /// after the writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionInput {
-    /// The group.
     pub group: u32,
     /// Key and the value it must have (`None`: must not exist).
     pub conditions: Vec<(u32, Option<u64>)>,
     /// Key and its new value.
     pub writes: Vec<(u32, u64)>,
-    /// Keys to read.
     pub reads: Vec<u32>,
 }
 
-/// Its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionOutput {
     /// Did the conditions hold?

@@ -58,15 +58,12 @@ pub type Capabilities = std::collections::BTreeSet<Capability>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Selector {
-    /// The master that leads.
     Leader,
     /// One that does not.
     Follower,
-    /// Any master.
     Any,
     /// So many that the rest is no majority.
     Majority,
-    /// All masters.
     All,
     /// The agent of any node.
     Node,
@@ -182,7 +179,6 @@ pub struct DamageFault {
     pub how: Option<DamageKind>,
 }
 
-/// One fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
@@ -204,11 +200,8 @@ pub enum Fault {
     Transfer,
     /// A network that drops everything.
     Cut {
-        /// Who is cut off.
         who: Selector,
-        /// From whom.
         from: PartitionFrom,
-        /// Which way.
         #[serde(default)]
         direction: Direction,
     },
@@ -217,7 +210,6 @@ pub enum Fault {
     /// A slow or lossy network between one master and everybody.
     #[serde(rename_all = "kebab-case")]
     Slow {
-        /// Who.
         who: Selector,
         /// Milliseconds each way.
         delay_ms: u64,
@@ -227,7 +219,6 @@ pub enum Fault {
     },
     /// The power fails: SIGKILL, and what was not synced is gone from the disk.
     PowerCut {
-        /// Whose.
         who: Selector,
         /// How much of what was not synced has reached the disk.
         #[serde(default)]
@@ -240,7 +231,6 @@ pub enum Fault {
     /// The disk is full: writes fail with ENOSPC.
     #[serde(rename_all = "kebab-case")]
     FullDisk {
-        /// Whose.
         who: Selector,
         /// MiB that are still written before.
         #[serde(default)]
@@ -249,7 +239,6 @@ pub enum Fault {
     /// Every sync of the disk is slow.
     #[serde(rename_all = "kebab-case")]
     SlowDisk {
-        /// Whose.
         who: Selector,
         /// Milliseconds more.
         delay_ms: u64,
@@ -278,12 +267,10 @@ pub enum Fault {
     /// The wall clock of a process jumps, and back when the fault is over.
     #[serde(rename_all = "kebab-case")]
     Clock {
-        /// Whose.
         who: Selector,
         /// Forward, or backward when it is negative.
         by_seconds: i64,
     },
-    /// Any pod is deleted.
     DeletePod,
     /// A node is emptied, and may be used again afterwards.
     Drain,
@@ -304,7 +291,6 @@ pub enum Fault {
     JoinTwice,
     /// A firewall resets connections between a master and the others.
     Reject {
-        /// Which master.
         who: Selector,
         /// `in`: those to it; `out`: its own.
         #[serde(default)]

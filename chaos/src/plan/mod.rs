@@ -28,7 +28,6 @@ pub const DATABASE_SUFFIX: &str = "-db";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Step {
-    /// What is broken.
     pub faults: Vec<Fault>,
     /// Milliseconds until it is healed.
     #[serde(default = "default_ms")]
@@ -129,7 +128,6 @@ fn default_ms() -> u64 {
     1_500
 }
 
-/// A whole schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Plan {
@@ -145,7 +143,6 @@ pub struct Plan {
     /// Whether each fault is held until the masters name it, and only then for its `hold-ms`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lasting_faults: bool,
-    /// One after the other.
     pub steps: Vec<Step>,
 }
 
@@ -160,7 +157,6 @@ impl Plan {
         Self::parse(&text).with_context(|| format!("invalid plan {}", path.display()))
     }
 
-    /// The same from text.
     pub fn parse(text: &str) -> Result<Self> {
         // By way of JSON: YAML's own form of enums is a tag, which nobody expects.
         let value: serde_json::Value = serde_yaml_ng::from_str(text).context("not valid YAML")?;

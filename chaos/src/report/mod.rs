@@ -29,23 +29,18 @@ const MAX_CARRIED_OBSERVATIONS: usize = 200;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
     /// What was to be broken.
     pub plan: Plan,
     /// Version of the harness, and of the binary it was built with.
     pub version: String,
-    /// Names of the masters.
     pub masters: Vec<String>,
-    /// Names of the nodes.
     pub nodes: Vec<String>,
-    /// How long it took.
     pub seconds: u64,
     /// What was broken.
     pub faults: Vec<InjectedFault>,
     /// Throughput, latency, errors.
     pub buckets: Vec<Bucket>,
-    /// Length of a bucket in milliseconds.
     pub bucket_ms: u64,
     /// Number of windows that were judged.
     pub windows: usize,
@@ -66,13 +61,9 @@ pub struct Report {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaderTerm {
-    /// The term.
     pub term: u64,
-    /// Who led.
     pub leader: String,
-    /// First seen.
     pub from: Nanos,
-    /// Last seen.
     pub until: Nanos,
 }
 

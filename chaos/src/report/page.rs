@@ -18,7 +18,6 @@ const STYLE: &str = "body{font:14px/1.45 system-ui,sans-serif;margin:2rem auto;m
     #2c323a}pre{background:#1d2126}svg text{fill:#dde1e6}.kept{color:#5fca8f}.violated{color:\
     #ff7a80}.open{color:#e5b567}}";
 
-/// The whole page.
 pub(super) fn page(report: &Report) -> String {
     let (class, verdict) = headline(report);
     let mut html = format!(

@@ -37,12 +37,10 @@ use crate::target::Target;
 use progress::Progress;
 use window::Window;
 
-/// Which cluster.
 #[derive(Debug)]
 pub enum Cluster {
     /// One that is started for the purpose.
     Temporary {
-        /// How.
         options: Options,
         /// Put the masters' data on disks that can be broken, which keep names like this.
         disks: Option<NameDurability>,
@@ -51,23 +49,18 @@ pub enum Cluster {
     },
     /// One that runs already.
     Running {
-        /// Its directory.
         dir: PathBuf,
         /// What may be broken.
         allowed: Capabilities,
     },
 }
 
-/// What to run.
 #[derive(Debug)]
 pub struct Config {
-    /// Where.
     pub cluster: Cluster,
-    /// What is broken.
     pub plan: Plan,
     /// No step is begun after this time.
     pub duration: Option<Duration>,
-    /// Number of clients.
     pub clients: u32,
     /// Steps after which everything is judged and forgotten.
     pub window: usize,

@@ -36,7 +36,6 @@ struct Observations {
 
 type Seen = Arc<Mutex<Observations>>;
 
-/// A running observer.
 #[derive(Debug)]
 pub struct Observer {
     seen: Seen,
@@ -45,7 +44,6 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Starts looking.
     #[must_use]
     pub fn start(target: &Target, clock: Clock) -> Self {
         let seen = Arc::new(Mutex::new(Observations::default()));

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use crate::meter::Bucket;
 
-/// Width of the bar.
 const WIDTH: usize = 24;
 
 /// Shows progress on standard error.
@@ -29,7 +28,6 @@ impl Progress {
         self.show(&format!("{:>5.0} s  {text}", self.start.elapsed().as_secs_f32()));
     }
 
-    /// Shows a step.
     pub fn step(&mut self, number: usize, what: &str, so_far: Bucket, leader: (u64, String)) {
         let (done, of) = match self.duration {
             Some(all) => (self.start.elapsed().div_duration_f64(all), String::new()),

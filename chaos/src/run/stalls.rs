@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-/// Duration of each sleep.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]

@@ -29,7 +29,6 @@ pub use marker::{has_marker, marker};
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of one attempt, after which a client tries the next master if that is safe.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a fault that needs a leader waits for one.
@@ -120,7 +119,6 @@ impl Target {
         [self.masters(), self.nodes.clone()].concat()
     }
 
-    /// The cluster.
     #[must_use]
     pub fn cluster(&self) -> &TestCluster {
         &self.cluster

@@ -67,7 +67,6 @@ const KEYS: u64 = 4;
 /// The history of one window: everything that its clients and watchers have recorded.
 #[derive(Debug)]
 pub struct History {
-    /// The run's clock.
     pub clock: Clock,
     /// Throughput and latency.
     pub meter: Arc<Meter>,
@@ -236,11 +235,9 @@ enum Reply<T> {
     Done(T),
     /// A precondition did not hold, or the name is taken.
     Conflict,
-    /// There is no such object.
     Missing,
     /// Definitely not carried out.
     Refused(String),
-    /// Nobody knows.
     Unknown,
 }
 
@@ -368,7 +365,6 @@ impl Default for WorkloadOptions {
     }
 }
 
-/// Running clients and watchers.
 #[derive(Debug)]
 pub struct RunningClients {
     clients: Group,

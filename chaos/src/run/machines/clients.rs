@@ -36,7 +36,6 @@ struct Shared {
     masters: Mutex<Vec<MasterObservation>>,
 }
 
-/// The running clients.
 #[derive(Debug)]
 pub(super) struct Clients {
     shared: Arc<Shared>,

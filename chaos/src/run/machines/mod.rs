@@ -31,10 +31,8 @@ use steps::Steps;
 /// Timeout of one attempt, after which the API client tries the next master.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What to run.
 #[derive(Debug)]
 pub struct Config {
-    /// The faults.
     pub plan: Plan,
     /// The binary to install; `None`: the one beside this program.
     pub binary: Option<PathBuf>,

@@ -62,7 +62,6 @@ struct Results {
     failures: Vec<FlowFailure>,
 }
 
-/// Running flows and their servers.
 #[derive(Debug)]
 pub(crate) struct Flows {
     clock: Clock,

@@ -36,14 +36,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The label of all objects. Its value is [`Session::name`].
 const LABEL: &str = "quorate.dev/chaos-ordinary";
 
-/// The running clients of one window.
 pub(crate) struct OrdinaryClients {
     session: Arc<Session>,
     requests: JoinSet<()>,
     streams: JoinSet<()>,
 }
 
-/// State that the clients share.
 struct Session {
     client: kube::Client,
     /// Unique to the window: the pod's name, and the prefix of all other names.

@@ -16,7 +16,6 @@ pub struct Violation {
     pub details: Vec<String>,
 }
 
-/// The result of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {

@@ -10,7 +10,6 @@ use anyhow::{Context as _, Result};
 /// Number of lines in [`Daemon::log_tail`].
 const LOG_TAIL: usize = 10;
 
-/// A running program.
 #[derive(Debug)]
 pub struct Daemon {
     child: Child,

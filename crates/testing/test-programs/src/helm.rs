@@ -26,7 +26,6 @@ impl Helm {
         Ok(Self { program, kubeconfig: cluster.kubeconfig(), home })
     }
 
-    /// Runs a command to its end.
     pub async fn run(&self, args: &[&str]) -> Result<Output> {
         let env: [(&str, &OsStr); 2] =
             [("KUBECONFIG", self.kubeconfig.as_ref()), ("HOME", self.home.as_ref())];

@@ -96,7 +96,6 @@ impl Kubectl {
         command
     }
 
-    /// Runs a command to its end.
     pub async fn run(&self, args: &[&str]) -> Result<Output> {
         self.run_with(args, None).await
     }
