@@ -13,7 +13,6 @@ use super::{
     MAX_ERROR_CHARS, StoredRecord, check_node, claim_name, destination, find_claim, makes_backups,
     record, run_on_node, volume_of, writable_destination,
 };
-use crate::framework::context::Context;
 use crate::operations::runner::{Run, Step, StepError, StepResult};
 use crate::storage::replaced_by;
 
@@ -26,12 +25,12 @@ pub(crate) fn prune_steps() -> Vec<Step> {
     vec![Step::new("List", list), Step::new("Remove", remove)]
 }
 
-/// Whether the repository's node, or else any node, can check it.
-pub(super) fn can_check(context: &Context, record: &Record) -> bool {
-    match record.node.as_ref().and_then(|name| context.get::<Node>("", name)) {
-        Some(one) => makes_backups(&one),
-        None => context.list::<Node>(None).iter().any(|one| makes_backups(one)),
-    }
+/// Whether a routine check is worth starting. Without a ready node, as after a power cut or a
+/// migration, it would put intact backups in doubt.
+pub(super) fn can_check(nodes: &[Arc<Node>], record: &Record) -> bool {
+    let home = nodes.iter().find(|one| one.metadata.name == record.node);
+    home.is_none_or(|home| makes_backups(home))
+        && nodes.iter().any(|one| node::is_ready(one) && makes_backups(one))
 }
 
 /// A node that sees the repository. A local directory is only on the node that has written it.
@@ -239,4 +238,21 @@ async fn remove(run: Run) -> StepResult {
     stored.save(run.context()).await?;
     run.report(format!("{}: removed {}", claim_name(&run), wanted(&run).join(", ")));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_routine_check_waits_for_a_ready_node() {
+        for (ready, expected) in [("True", true), ("False", false), ("Unknown", false)] {
+            let node = serde_json::json!({"metadata": {"name": "n1"}, "status": {
+                "declaredFeatures": ["QuorateVolumeBackups"],
+                "conditions": [{"type": "Ready", "status": ready}],
+            }});
+            let nodes = [Arc::new(serde_json::from_value(node).unwrap())];
+            assert_eq!(can_check(&nodes, &Record::default()), expected, "{ready}");
+        }
+    }
 }

@@ -40,7 +40,7 @@ impl Schedules {
         let backup = self.until_backup(claim, record);
         let check = record
             .until_check(time::timestamp())
-            .filter(|_| repository::can_check(&self.0, record));
+            .filter(|wait| !wait.is_zero() || repository::can_check(&self.0.list(None), record));
         let name = name_of(claim).to_owned();
         let work = match (backup, check) {
             (Some(Duration::ZERO), _) => Work::BackUpVolume(BackUp {
