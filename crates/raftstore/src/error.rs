@@ -9,21 +9,18 @@ pub enum RaftStoreError {
     /// The options contradict each other.
     #[error("invalid options: {0}")]
     Options(String),
-    /// The directory belongs to another cluster.
     #[error(
         "data directory {} belongs to cluster {found:?}, not to {expected:?}; \
          use a different data directory, or start this master with that cluster's ID",
         path.display()
     )]
     OtherCluster { path: PathBuf, found: String, expected: String },
-    /// The directory belongs to another member.
     #[error(
         "data directory {} belongs to master {found:?}, not to {expected:?}; \
          each master needs its own data directory",
         path.display()
     )]
     OtherMember { path: PathBuf, found: String, expected: String },
-    /// Another process uses the directory.
     #[error(
         "data directory {} is in use by process {pid}; stop that process first",
         path.display()
@@ -44,7 +41,6 @@ pub enum RaftStoreError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// A file or directory is corrupt.
     #[error(
         "{} is corrupt: {reason}; move the data directory away and run `quorate join` with a \
          master token, or restore a backup if this is the only master",
@@ -82,7 +78,6 @@ pub enum RaftStoreError {
         path.display()
     )]
     AlreadyBootstrapped { name: String, path: PathBuf },
-    /// RocksDB returned an error.
     #[error("database {}: {reason}", path.display())]
     Database { path: PathBuf, reason: String },
     /// The cluster exists, but this member has lost its data.
@@ -93,13 +88,11 @@ pub enum RaftStoreError {
          `quorate members replace {name} NEW_NAME` if you start masters yourself"
     )]
     LostData { name: String },
-    /// The cluster exists, but this master is not a member.
     #[error(
         "master {name:?} is not a member of its cluster; add it first (`quorate members add`), \
          then start it with --join"
     )]
     NotMember { name: String },
-    /// This member was removed.
     #[error(
         "master {name:?} was removed from its cluster; its data directory can no longer be used"
     )]

@@ -41,7 +41,6 @@ impl Fatal {
         self.sign.borrow().clone()
     }
 
-    /// Waits for a sign of damage.
     pub(crate) async fn damaged(&self) {
         // Cannot fail: `self` owns the sender.
         let _ = self.sign.subscribe().wait_for(Option::is_some).await;
@@ -60,7 +59,6 @@ impl Fatal {
         });
     }
 
-    /// Waits for a fatal error and returns its reason.
     pub(crate) async fn wait(&self) -> String {
         let mut receiver = self.error.subscribe();
         let reason = receiver.wait_for(Option::is_some).await.map(|reason| reason.clone());

@@ -12,7 +12,6 @@ pub(crate) struct Metrics {
     pub log_sync: Histogram,
     /// Latency of applying one batch of entries.
     pub apply: Histogram,
-    /// Total entries written to the log.
     pub log_entries: Counter,
     /// Total batches written to the log.
     pub log_groups: Counter,

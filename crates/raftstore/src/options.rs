@@ -14,12 +14,9 @@ use crate::error::RaftStoreError;
 use crate::raft::timers::{DEFAULT_HEARTBEAT, Timers};
 use crate::raft::types::{MemberInfo, MemberNode};
 
-/// Where to listen for peer connections.
 #[derive(Debug)]
 pub enum PeerListen {
-    /// Bind this address.
     Address(SocketAddr),
-    /// Use this already bound socket.
     Socket(Bound),
 }
 
@@ -45,7 +42,6 @@ pub struct InitialMember {
     pub client_url: String,
 }
 
-/// Automatic history compaction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
     /// Never compact automatically.
@@ -66,7 +62,6 @@ impl std::fmt::Debug for FindBackup {
     }
 }
 
-/// Options of a [`crate::RaftStore`].
 #[derive(Debug)]
 pub struct Options {
     /// Holds `identity.json`, `lock`, `log/` and `state/`.
@@ -93,7 +88,6 @@ pub struct Options {
     pub log_keep: u64,
     /// Limit in bytes on the entries retained by `log_keep`.
     pub log_keep_bytes: u64,
-    /// Timeout of every request.
     pub request_timeout: Duration,
     /// Maximum time to drain in-flight writes before a leadership transfer.
     pub drain: Duration,

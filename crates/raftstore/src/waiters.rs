@@ -20,7 +20,6 @@ impl<T: Send + 'static> Waiter<T> {
         (Self { answer, runtime: Handle::current() }, answered)
     }
 
-    /// Whether the caller has stopped waiting.
     pub fn is_gone(&self) -> bool {
         self.answer.is_closed()
     }

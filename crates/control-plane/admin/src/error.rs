@@ -27,13 +27,10 @@ pub enum AdminError {
     /// A file, a command or an external service failed.
     #[error("{0}")]
     Failed(String),
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The registry failed.
     #[error(transparent)]
     Registry(#[from] RegistryError),
 }
 
-/// A result with [`AdminError`].
 pub type Result<T, E = AdminError> = std::result::Result<T, E>;

@@ -25,11 +25,8 @@ pub use store_report::report_store;
 pub struct Admin {
     /// `None` without TLS.
     pub credentials: Option<Arc<credentials::Credentials>>,
-    /// Encryption at rest.
     pub encryption: Option<Arc<encryption::Encryption>>,
-    /// Scheduled backups.
     pub backups: Option<Arc<backup::Backups>>,
-    /// Restore in place.
     pub restorer: Option<Arc<restore::Restorer>>,
     /// The comparison with the other masters.
     pub survey: Option<Arc<survey::Survey>>,

@@ -15,7 +15,6 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 const MAX_INTERVAL: Duration = Duration::from_secs(365 * 86_400);
 const DEFAULT_KEEP: u16 = 8;
 
-/// The flags that configure backups.
 #[derive(Args, Debug)]
 pub struct BackupArgs {
     /// Directory for this master's backups [default: DATA_DIR-backups, next to --data-dir]

@@ -34,7 +34,6 @@ use crate::{SHUTDOWN_TIMEOUT, admin, membership};
 type TaskResult = Result<(), Box<dyn Error + Send + Sync>>;
 type Task = JoinHandle<TaskResult>;
 
-/// A master's bound sockets.
 #[derive(Debug)]
 pub struct Listeners {
     /// For clients and agents.

@@ -9,7 +9,6 @@ use crate::error::MasterError;
 /// One entry of `--initial-masters`: `NAME=CLIENT_URL,PEER_URL`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMaster {
-    /// The master's name.
     pub name: String,
     /// Where clients reach it.
     pub client_url: String,

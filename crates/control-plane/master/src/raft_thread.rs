@@ -11,7 +11,6 @@ use crate::SHUTDOWN_TIMEOUT;
 /// nodes and the leader's work keep the other threads busy with delays no heartbeat and no vote. One
 /// thread wakes nobody to pass something on; what may take long is done beside it.
 pub struct RaftThread {
-    /// The runtime on the thread.
     pub handle: Handle,
     /// Taken when it ends: dropping the sender ends the thread.
     running: Option<(oneshot::Sender<()>, thread::JoinHandle<()>)>,

@@ -41,7 +41,6 @@ pub trait Sources: Send + Sync {
     fn images(&self) -> v1::ListImagesResponse;
 }
 
-/// The result of a round.
 #[derive(Debug)]
 pub struct Report {
     pub verdict: Verdict,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-/// A member's ID.
 pub type Id = u64;
 
 /// Each recent demotion multiplies the time that a master waits before it votes again.

@@ -9,7 +9,6 @@ use crate::voters::Voters;
 /// With fewer, every copy of the log counts.
 const MIN_VOTERS_AFTER_DEMOTION: usize = 3;
 
-/// A possible swap.
 struct Swap<'a> {
     outgoing: &'a Master,
     incoming: &'a Master,

@@ -41,7 +41,6 @@ pub struct Linger {
 
 /// Concurrent callers at which batches start to linger.
 const MIN_CALLERS_TO_LINGER: usize = 4;
-/// Longest time that a batch lingers.
 const MAX_LINGER: Duration = Duration::from_millis(8);
 
 /// A queue that releases its items in batches, with a limit on batches in flight. While that limit

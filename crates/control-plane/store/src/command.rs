@@ -52,10 +52,8 @@ pub enum AlarmKind {
     Corrupt = 2,
 }
 
-/// An active alarm.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Alarm {
-    /// The affected member.
     #[prost(uint64, tag = "1")]
     pub member: MemberId,
     #[prost(enumeration = "AlarmKind", tag = "2", default = "NoSpace")]
@@ -104,7 +102,6 @@ pub struct UpgradeRequest {
     pub version: ClusterVersion,
 }
 
-/// What a [`Command`] does.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum CommandKind {
     #[prost(message, tag = "4")]
@@ -154,13 +151,11 @@ pub struct Command {
 }
 
 impl Command {
-    /// The command that raises the cluster version.
     #[must_use]
     pub fn upgrade(version: ClusterVersion) -> Self {
         CommandKind::Upgrade(UpgradeRequest { version }).into()
     }
 
-    /// The transactions that the command contains.
     #[must_use]
     pub fn txns(&self) -> &[TxnRequest] {
         match &self.kind {
@@ -213,7 +208,6 @@ pub enum Rejection {
     Registered(u64),
 }
 
-/// The result of applying a [`Command`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct CommandResult {
     /// The store's revision after the command.

@@ -54,7 +54,6 @@ pub enum StoreError {
     /// The in-memory store does not support the operation.
     #[error("the in-memory store cannot {0}")]
     Unsupported(&'static str),
-    /// The request exceeds a size limit.
     #[error("request is too large: {what} is {size}, at most {limit} allowed")]
     TooLarge { what: &'static str, size: usize, limit: usize },
     /// Too many requests are in flight; retry shortly.

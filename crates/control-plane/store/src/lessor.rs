@@ -18,7 +18,6 @@ use crate::types::{LeaseId, Term};
 /// Revocations proposed concurrently. They share log appends and fsyncs, and the limit keeps a mass
 /// expiry from filling the proposal queue.
 const MAX_CONCURRENT_REVOCATIONS: usize = 256;
-/// Delay before a failed revocation is retried.
 const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Attempts to pick an unused lease ID. The first nearly always succeeds.
@@ -121,7 +120,6 @@ struct Due {
 }
 
 impl Leases {
-    /// Sets a lease's expiry time.
     fn schedule(&mut self, id: LeaseId, expires: Instant) {
         let Some(lease) = self.all.get_mut(&id) else { return };
         self.queue.remove(&(lease.expires, id));

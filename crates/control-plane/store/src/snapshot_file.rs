@@ -91,7 +91,6 @@ fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("not a valid snapshot file: {what}"))
 }
 
-/// A reader that counts and hashes the bytes read.
 struct HashingReader<R> {
     from: R,
     hash: Sha256,

@@ -11,7 +11,6 @@ const HALF_LIFE: Duration = Duration::from_secs(120);
 pub struct StallHistory(Option<(Duration, Instant)>);
 
 impl StallHistory {
-    /// Records a stall that ended at `now`.
     pub fn record(&mut self, stall: Duration, now: Instant) {
         if stall > self.peak(now) {
             self.0 = Some((stall, now));

@@ -21,7 +21,6 @@ use crate::types::{
 use crate::version::{ClusterVersion, NEWEST_VERSION, SERVING_VERSION};
 use crate::watch::Watcher;
 
-/// Consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
     /// Sees every write that was acknowledged before the read began (ReadIndex).
@@ -79,7 +78,6 @@ impl Default for Member {
     }
 }
 
-/// A member to be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewMember {
     /// If empty, the member sets it when it joins.
@@ -91,7 +89,6 @@ pub struct NewMember {
     pub learner: bool,
 }
 
-/// A [`Member`] and its replication progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
     pub member: Member,
@@ -133,9 +130,7 @@ pub struct StoreStatus {
     pub leadership: Leadership,
     /// All members, in order of id.
     pub members: Vec<MemberStatus>,
-    /// Last index in the log.
     pub last_index: u64,
-    /// Last index applied.
     pub applied_index: u64,
     pub revision: Revision,
     /// Revision up to which history is compacted.
@@ -166,7 +161,6 @@ pub struct StoreStatus {
     pub warnings: Vec<(StoreWarning, String)>,
 }
 
-/// What one of [`StoreStatus::warnings`] is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreWarning {
     Repaired,
@@ -176,7 +170,6 @@ pub enum StoreWarning {
 }
 
 impl StoreStatus {
-    /// The active alarms of this member.
     pub fn own_alarms(&self) -> impl Iterator<Item = AlarmKind> {
         self.alarms.iter().filter(|alarm| alarm.member == self.id).map(Alarm::kind)
     }
@@ -202,7 +195,6 @@ pub struct WatchRequest {
     pub no_delete: bool,
 }
 
-/// The response to a lease grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseGranted {
     pub id: LeaseId,
@@ -227,7 +219,6 @@ pub struct LeaseInfo {
 /// A stream of the whole state, to be written to a file: see [`crate::read_snapshot_file`].
 #[derive(Debug)]
 pub struct Snapshot {
-    /// The revision of the state.
     pub revision: Revision,
     /// Estimated total size.
     pub bytes: u64,
@@ -291,7 +282,6 @@ pub trait Store: Send + Sync + 'static {
     /// readable.
     fn applied(&self) -> watch::Receiver<Revision>;
 
-    /// Subscribes to leadership changes.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
     /// The random ID chosen when this cluster was created, which distinguishes it from other
@@ -475,7 +465,6 @@ pub trait Store: Send + Sync + 'static {
     /// Sets the handler for queries from other members.
     fn answer_members(&self, _answerer: PeerQueryHandler) {}
 
-    /// Subscribes to the active alarms.
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>>;
 
     /// Raises or clears an alarm.
@@ -496,5 +485,4 @@ pub trait Store: Send + Sync + 'static {
     }
 }
 
-/// A store shared by the parts of a master.
 pub type SharedStore = Arc<dyn Store>;

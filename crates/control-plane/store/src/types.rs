@@ -12,7 +12,6 @@ use bytes::Bytes;
 /// store is at revision 1, as in etcd.
 pub type Revision = u64;
 
-/// A Raft term.
 pub type Term = u64;
 
 /// A master's ID. Never reused, even after removal.
@@ -54,7 +53,6 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// The range that contains only `key`.
     pub fn single(key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), end: Bytes::new() }
     }
@@ -228,7 +226,6 @@ pub struct PutResponse {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteRangeResponse {
-    /// Number of keys deleted.
     #[prost(uint64, tag = "1")]
     pub deleted: u64,
     /// The deleted records, if requested.
@@ -334,7 +331,6 @@ pub struct TxnRequest {
 }
 
 impl TxnRequest {
-    /// A transaction that runs `ops` unconditionally.
     pub fn unconditional(ops: impl IntoIterator<Item = Op>) -> Self {
         Self { success: ops.into_iter().map(RequestOp::from).collect(), ..Self::default() }
     }
@@ -352,7 +348,6 @@ impl TxnRequest {
     }
 }
 
-/// The result of one [`Op`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum OpResult {
     #[prost(message, tag = "1")]

@@ -153,7 +153,6 @@ impl WatchHub {
         Ok(Watcher { hub: self.clone(), request, generation, next, progress, waiting: None })
     }
 
-    /// Number of active watchers.
     pub fn watchers(&self) -> usize {
         self.watchers.load(Relaxed)
     }

@@ -124,7 +124,6 @@ impl DirectoryLock {
 }
 
 impl Identity {
-    /// Creates the identity for a new data directory.
     pub(crate) fn new(options: &Options, member_id: MemberId) -> Self {
         Self {
             cluster_id: options.cluster_id.clone(),

@@ -11,7 +11,6 @@ use rocksdb::{
 use crate::disk::files::private_directory;
 use crate::error::RaftStoreError;
 
-/// Size limits of one database.
 pub(crate) struct Sizes {
     /// Size of one write buffer, in bytes.
     pub write_buffer: usize,

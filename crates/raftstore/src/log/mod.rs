@@ -68,7 +68,6 @@ pub(crate) struct LogStore {
     queue: mpsc::Sender<Job>,
 }
 
-/// A cloneable read handle for the log.
 #[derive(Clone)]
 pub(crate) struct LogReader {
     shared: Arc<Shared>,

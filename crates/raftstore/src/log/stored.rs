@@ -15,7 +15,6 @@ use crate::failpoint::Defect;
 use crate::raft::codec;
 use crate::raft::types::{LogId, Vote};
 
-/// A log's metadata.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StoredLog {
     pub vote: Option<Vote>,

@@ -21,7 +21,6 @@ use crate::raft::types::{LogId, TypeConfig, Vote};
 
 /// Size in bytes at which a batch is full.
 const BATCH_BYTES: usize = 4 << 20;
-/// Maximum number of jobs in a batch.
 const BATCH_JOBS: usize = 1024;
 
 /// Delay between acknowledgement and write under [`Defect::EarlyAcknowledgement`].

@@ -19,7 +19,6 @@ const COMPACTIONS_PER_RETENTION: u32 = 10;
 const MEMBER_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The leader's periodic maintenance task.
 pub(crate) struct LeaderMaintenance {
     pub store: Arc<RaftStore>,
     pub compaction: AutoCompaction,

@@ -36,7 +36,6 @@ const DEFRAG_RESERVE_BYTES: u64 = 64 << 20;
 /// Key prefix of Kubernetes Events, which are the first writes to be rejected.
 const EVENTS_PREFIX: &[u8] = b"/registry/events/";
 
-/// Storage pressure level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pressure {
     /// Below 80 % of the quota: this member's alarm is cleared.
@@ -104,7 +103,6 @@ impl SpacePressure {
         self.pressure.store(pressure as u32, Relaxed);
     }
 
-    /// This member's [`Pressure`].
     pub(crate) fn own_pressure(&self) -> u32 {
         self.own.load(Relaxed)
     }

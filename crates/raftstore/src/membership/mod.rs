@@ -49,7 +49,6 @@ pub(crate) enum AdminError {
     NotLeader,
     NotFound(MemberId),
     Exists(String),
-    /// Another membership change is in progress.
     InProgress,
     Membership(String),
     Invalid(String),
@@ -57,7 +56,6 @@ pub(crate) enum AdminError {
     Unknown(String),
 }
 
-/// The message for [`AdminError::InProgress`].
 const CHANGE_IN_PROGRESS_MESSAGE: &str = "another change is in progress; try again in a moment";
 
 impl AdminError {

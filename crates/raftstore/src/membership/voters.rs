@@ -28,7 +28,6 @@ pub struct VoterChange {
     pub before: BTreeSet<MemberId>,
     pub incoming: Vec<MemberId>,
     pub outgoing: Option<MemberId>,
-    /// Whether the outgoing voter is lost or unfit.
     pub is_unfit: bool,
 }
 

@@ -54,7 +54,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before the leader is checked again after the last round.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
-/// The states reported by the other followers.
 type Followers = Vec<(MemberId, pb::StateReply)>;
 
 /// The task that monitors the current leader.

@@ -73,7 +73,6 @@ pub(crate) struct Peer {
     /// The term in which this master suspects the peer of having failed as leader; 0 for none. An
     /// early election needs a quorum of such suspicions.
     suspected_term: AtomicU64,
-    /// Number of beacons received from the peer.
     #[cfg(test)]
     beacons: AtomicU64,
 }

@@ -71,7 +71,6 @@ impl Starting {
     }
 }
 
-/// The members that have called this one.
 #[derive(Debug, Default)]
 pub(crate) struct Callers(Mutex<BTreeMap<MemberId, Caller>>);
 

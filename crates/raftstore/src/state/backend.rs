@@ -88,7 +88,6 @@ pub(crate) fn space_from_number(number: u8) -> Option<Keyspace> {
     SPACES.get(usize::from(number)).copied()
 }
 
-/// [`Backend`] over RocksDB.
 pub(crate) struct RocksBackend {
     db: Db,
     cache: Cache,
@@ -110,7 +109,6 @@ fn installing(database: &Path) -> PathBuf {
 }
 
 impl RocksBackend {
-    /// Opens or creates the database in `path`.
     pub(crate) fn open(path: &Path, cache: &Cache) -> Result<Self, RaftStoreError> {
         let database = |error| RaftStoreError::database(path, error);
         rocks::prepare(path)?;

@@ -114,7 +114,6 @@ impl State {
         }))
     }
 
-    /// The last applied membership.
     pub(crate) fn membership(&self) -> Membership {
         self.meta.lock().membership.membership().clone()
     }
@@ -165,7 +164,6 @@ impl State {
         self.applied.borrow().next_index
     }
 
-    /// Waits until the entry at `index` is applied.
     pub(crate) async fn wait_applied(&self, index: u64) {
         let mut applied = self.applied.subscribe();
         // Cannot fail: `self` owns the sender.

@@ -206,7 +206,6 @@ pub(super) fn read_meta(path: &Path) -> Option<SnapshotMeta> {
     snapshot_meta(pb::SnapshotHeader::decode(bytes.as_slice()).ok()?).ok()
 }
 
-/// Converts a snapshot header to openraft's metadata.
 pub(crate) fn snapshot_meta(header: pb::SnapshotHeader) -> Result<SnapshotMeta, codec::Malformed> {
     Ok(SnapshotMeta {
         last_log_id: header.last.map(codec::log_id_from),
@@ -329,7 +328,6 @@ fn encode_record(chunk: &mut Vec<u8>, space: u8, key: &[u8], value: &[u8]) {
     chunk.extend_from_slice(value);
 }
 
-/// Keyspace, key and value.
 type Record = (Keyspace, Vec<u8>, Vec<u8>);
 
 /// Reads records, and keeps a digest of their bytes.

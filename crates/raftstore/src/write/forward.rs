@@ -77,7 +77,6 @@ impl LocalProposer {
         Self { groups, permits: Semaphore::new(limit), limit, load, drain, pauses, begun, state }
     }
 
-    /// The number of in-flight writes.
     pub(crate) fn in_flight(&self) -> usize {
         self.limit - self.permits.available_permits()
     }
@@ -221,7 +220,6 @@ fn check(bytes: &Bytes) -> Result<(), ProposeError> {
     }
 }
 
-/// A write queued for forwarding.
 struct PendingForward {
     leader: Arc<Peer>,
     command: Bytes,

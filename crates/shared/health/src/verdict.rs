@@ -125,7 +125,6 @@ pub fn evaluate(seen: &Observations) -> Verdict {
     verdict
 }
 
-/// Every code of this release.
 #[must_use]
 pub fn codes() -> Vec<&'static Code> {
     [control_plane::codes::ALL, nodes::codes::ALL, applications::codes::ALL].concat()

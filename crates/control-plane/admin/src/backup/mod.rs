@@ -36,7 +36,6 @@ pub type Verifier = Arc<dyn Fn(&Path, &Path) -> Result<HashKv, String> + Send + 
 pub struct BackupOptions {
     /// The backup directory; created on first use.
     pub directory: PathBuf,
-    /// The cluster's ID.
     pub cluster_id: String,
     /// Time between scheduled backups; zero disables the schedule.
     pub interval: Duration,
@@ -46,7 +45,6 @@ pub struct BackupOptions {
     pub disk_reserve: u64,
     /// Where the leader uploads its backups.
     pub bucket: Option<Bucket>,
-    /// See [`Verifier`].
     pub verifier: Verifier,
 }
 
@@ -61,7 +59,6 @@ impl BackupOptions {
     }
 }
 
-/// One master's backups.
 pub struct Backups {
     store: SharedStore,
     options: BackupOptions,

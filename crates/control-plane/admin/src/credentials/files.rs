@@ -240,7 +240,6 @@ pub(super) fn next_authority(dir: &Path) -> Option<CertificateAuthority> {
     CertificateAuthority::load_key(dir, NEXT_KEY).ok().flatten()
 }
 
-/// Writes a CA's key.
 pub(super) fn save_key(dir: &Path, file: &str, key: &str) -> Result<()> {
     replace_file_keeping_owner(&dir.join(file), key.as_bytes(), 0o600)
         .map_err(|error| unwritable(dir, &error))

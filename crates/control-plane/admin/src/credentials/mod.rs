@@ -42,14 +42,11 @@ use crate::{AdminError, Result};
 /// from a cluster with another CA.
 pub const RESTORED_MARKER: &str = "restored-from-snapshot";
 
-/// Settings of a master's [`Credentials`].
 #[derive(Clone, Debug)]
 pub struct CredentialOptions {
     /// The directory with ca.crt, master.crt and master.key, and usually ca.key.
     pub tls_dir: PathBuf,
-    /// The master's data directory.
     pub data_dir: PathBuf,
-    /// The cluster's ID.
     pub cluster_id: String,
     /// Lifetime of the master and node certificates that this master issues.
     pub lifetime: Duration,

@@ -86,7 +86,6 @@ pub(super) fn contended() -> AdminError {
     AdminError::Unavailable("the credential records keep changing; retry".to_owned())
 }
 
-/// An atomic change of records.
 #[derive(Clone, Default)]
 pub(super) struct Change(TxnRequest);
 

@@ -29,7 +29,6 @@ pub(super) struct TrustRecord {
     pub retired: Vec<String>,
     /// The next CA had issued nothing at this revision.
     pub issuing_since: Option<Revision>,
-    /// The revision of the record.
     #[serde(skip)]
     pub revision: Revision,
 }
@@ -78,7 +77,6 @@ impl TrustRecord {
     }
 }
 
-/// The fingerprints of the CAs in a bundle.
 pub(super) fn fingerprints(bundle: &str) -> Vec<String> {
     split_bundle(bundle).iter().filter_map(|ca| fingerprint(ca)).collect()
 }

@@ -41,7 +41,6 @@ pub(super) struct UserRecord {
 }
 
 impl UserRecord {
-    /// All users, by name.
     pub fn all(records: &Records) -> impl Iterator<Item = (&str, Self)> {
         let users = records.under(USERS);
         users.filter_map(|(name, kv)| Some((name, serde_json::from_slice(&kv.value).ok()?)))

@@ -40,7 +40,6 @@ pub struct Encryption {
     source_error: Mutex<Option<String>>,
 }
 
-/// The replicated state of encryption.
 #[derive(Clone, Default)]
 struct Records {
     active: Option<String>,

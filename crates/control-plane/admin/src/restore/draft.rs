@@ -112,7 +112,6 @@ impl<'a> Draft<'a> {
         self.wanted.get(key) != self.current.get(key)
     }
 
-    /// The selected keys of a resource.
     pub fn selected_of(&self, resource: &str) -> Vec<Bytes> {
         let prefix = Bytes::from(scope::key(resource, ""));
         let keys = self.selected.range(prefix.clone()..);

@@ -25,7 +25,6 @@ struct Reference {
     controller: Option<bool>,
 }
 
-/// An object that has an owner.
 pub(super) struct Dependent {
     pub key: Bytes,
     /// Whether the owner is its controller.

@@ -38,7 +38,6 @@ pub(super) struct Current {
     pub unsealed: BTreeSet<Bytes>,
 }
 
-/// What a restore does.
 pub(super) struct Plan {
     /// With plaintext values.
     pub changes: Vec<StagedChange>,

@@ -15,7 +15,6 @@ const MAX_OBJECTS: usize = 1000;
 /// Limit on each part of an object's key.
 const MAX_NAME_BYTES: usize = 512;
 
-/// What a restore covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {
     /// All objects, and the applications' etcd keys.

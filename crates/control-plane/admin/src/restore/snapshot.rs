@@ -27,9 +27,7 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// The settings of the cluster that a snapshot was taken from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotContents {
-    /// The snapshot's revision.
     pub revision: Revision,
-    /// Its cluster version.
     pub cluster_version: ClusterVersion,
     /// The incarnation of the cluster, if it is recorded.
     pub incarnation: Option<u64>,
@@ -45,7 +43,6 @@ pub struct SnapshotContents {
     pub has_volume_backups: bool,
 }
 
-/// An uploaded snapshot.
 pub(super) struct Snapshot {
     pub contents: SnapshotContents,
     /// The values that a restore rolls back to.

@@ -97,7 +97,6 @@ pub(super) fn pod(uid: &str, controlled: bool) -> Value {
     })
 }
 
-/// An object with a spec.
 pub(super) fn with_spec(uid: &str, spec: Value) -> Value {
     json!({"metadata": {"uid": uid, "generation": 1}, "spec": spec})
 }
@@ -123,7 +122,6 @@ pub(super) fn objects(paths: &[&str]) -> Selection {
     Selection::Objects(paths.iter().map(|path| format!("/registry/{path}").into()).collect())
 }
 
-/// The resources that a restore has changed.
 pub(super) fn changed(response: &RestoreResponse) -> Vec<&str> {
     response.resources.iter().map(|one| one.resource.as_str()).collect()
 }

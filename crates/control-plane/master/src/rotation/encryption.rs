@@ -36,7 +36,6 @@ struct Master {
 /// Which key an operation works with.
 #[derive(Debug, PartialEq, Eq)]
 enum Plan {
-    /// There is nothing to do.
     Done,
     /// Finish the activation of the active key.
     Resume,

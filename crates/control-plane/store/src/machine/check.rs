@@ -41,7 +41,6 @@ pub fn check_known(command: &Command) -> Result<(), StoreError> {
     known(command).map_err(|error| StoreError::Invalid(error.to_string()))
 }
 
-/// Nesting depth of a transaction.
 fn depth(txn: &TxnRequest) -> usize {
     let inner = txn.success.iter().chain(&txn.failure).map(|op| match &op.op {
         Some(Op::Txn(nested)) => depth(nested),

@@ -316,7 +316,6 @@ impl Counters {
         self.alarms.iter().find(full).map(|alarm| alarm.member)
     }
 
-    /// Raises or clears an alarm.
     pub fn set_alarm(&mut self, request: AlarmRequest) {
         match (self.alarms.binary_search(&request.alarm), request.active) {
             (Err(place), true) => self.alarms.insert(place, request.alarm),

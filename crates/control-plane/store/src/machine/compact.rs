@@ -47,7 +47,6 @@ impl Compaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sweep {
     Done,
-    /// More steps are needed.
     More,
     /// More steps are needed, and a newer compaction is already waiting.
     Behind,

@@ -80,7 +80,6 @@ const MAX_SCANNED_CHANGES: usize = 2048;
 /// It also stops after this many bytes, which bounds the size of a watch batch.
 const MAX_SCANNED_BYTES: usize = 4 * 1024 * 1024;
 
-/// Serves [`History`] from a backend.
 pub(super) struct BackendHistory<B> {
     backend: Arc<B>,
     published: Arc<Published>,

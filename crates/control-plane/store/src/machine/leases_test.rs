@@ -25,7 +25,6 @@ fn put(key: &str, lease: LeaseId) -> TxnRequest {
     TxnRequest::unconditional([Op::Put(put)])
 }
 
-/// The keys attached to a lease.
 fn attached(rig: &Rig, lease: LeaseId) -> Vec<String> {
     let keys = rig.machine.lease_keys(lease).unwrap();
     keys.into_iter().map(|key| String::from_utf8(key.to_vec()).unwrap()).collect()

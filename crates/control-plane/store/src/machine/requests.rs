@@ -60,7 +60,6 @@ pub(super) fn remember<V: View>(
     Ok(())
 }
 
-/// An entry in the eviction queue.
 struct Queued {
     key: Bytes,
     id: Bytes,
@@ -95,7 +94,6 @@ fn id_key(id: &[u8]) -> Bytes {
     key.freeze()
 }
 
-/// The key of the queue entry at `sequence`.
 fn queue_key(prefix: u8, sequence: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
     key.put_u8(prefix);

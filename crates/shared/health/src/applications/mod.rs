@@ -31,7 +31,6 @@ const STARTING_SECONDS: i64 = 600;
 
 type Nodes<'a> = BTreeMap<&'a str, &'a Node>;
 
-/// The findings of the section for applications.
 #[must_use]
 pub fn findings(observed: &Observations) -> Vec<Finding> {
     let nodes: Nodes<'_> =

@@ -99,7 +99,6 @@ pub fn store_usage(master: &str, bytes: u64, quota: u64) -> Option<Finding> {
     })
 }
 
-/// The findings in the masters' statuses.
 pub(super) fn collect(answers: &[&StatusResponse]) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
     for answer in answers {

@@ -110,7 +110,6 @@ impl Code {
     }
 }
 
-/// What a finding is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Subject {
     /// `Cluster`, `Master`, or the kind of an object.
