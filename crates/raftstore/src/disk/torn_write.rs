@@ -45,18 +45,14 @@ fn newest_log(database: &Path) -> io::Result<Option<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         entries => entries?,
     };
-    let mut newest: Option<(u64, PathBuf)> = None;
+    let mut logs: Vec<(u64, PathBuf)> = Vec::new();
     for entry in entries {
         let path = entry?.path();
         let log = path.extension().is_some_and(|extension| extension == "log");
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-        if let Some(number) = number.filter(|_| log)
-            && newest.as_ref().is_none_or(|(last, _)| number > *last)
-        {
-            newest = Some((number, path));
-        }
+        logs.extend(number.filter(|_| log).map(|number| (number, path)));
     }
-    Ok(newest.map(|(_, path)| path))
+    Ok(logs.into_iter().max().map(|(_, path)| path))
 }
 
 /// The offset of the first bad record, if it has a zeroed sector and belongs to the last write.

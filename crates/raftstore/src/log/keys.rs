@@ -19,9 +19,5 @@ pub(super) fn entry(index: u64) -> [u8; 9] {
 }
 
 pub(super) fn index(key: &[u8]) -> Option<u64> {
-    let (prefix, index) = key.split_first()?;
-    if *prefix != b'e' {
-        return None;
-    }
-    Some(u64::from_be_bytes(index.try_into().ok()?))
+    Some(u64::from_be_bytes(key.strip_prefix(b"e")?.try_into().ok()?))
 }

@@ -111,10 +111,9 @@ impl LogStore {
         let db = DB::open(&options, directory).map_err(database)?;
         let failed = |error| RaftStoreError::io("cannot open the log in", directory, error);
         let (stored, extent) = StoredLog::adopt(&db).map_err(failed)?;
-        let tail = Tail::new(TAIL_BYTES, stored.vote, stored.committed, stored.purged, stored.last);
         let shared = Arc::new(Shared {
             db,
-            tail: Mutex::new(tail),
+            tail: Mutex::new(Tail::new(TAIL_BYTES, &stored)),
             doubt: watch::Sender::new(stored.doubt),
             metrics,
             write_steps: 0.into(),

@@ -66,11 +66,8 @@ mod tests {
         assert_eq!((sizes.after(0), sizes.first_of_last(0)), (0, None));
         (10..20).for_each(|index| sizes.append(index, MB / 2));
         let close = |bytes: u64, expected: usize| {
-            let expected = expected as u64;
-            assert!(
-                (expected..=expected + MARK_INTERVAL_BYTES).contains(&bytes),
-                "{bytes}, not {expected}"
-            );
+            let allowed = expected as u64..=expected as u64 + MARK_INTERVAL_BYTES;
+            assert!(allowed.contains(&bytes), "{bytes}, not {expected}");
         };
         close(sizes.after(0), 5 * MB);
         close(sizes.after(9), 5 * MB);

@@ -6,6 +6,7 @@ use std::io;
 use std::ops::Range;
 
 use super::sizes::Sizes;
+use super::stored::StoredLog;
 use crate::raft::types::{Entry, LogId, Vote};
 
 struct Cached {
@@ -17,6 +18,7 @@ struct Cached {
 
 /// Invariant: the cached entries are a contiguous suffix of the log, and include every entry that
 /// is not on disk yet.
+#[derive(Default)]
 pub(super) struct Tail {
     pub(super) vote: Option<Vote>,
     committed: Option<LogId>,
@@ -33,26 +35,9 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    pub(super) fn new(
-        limit: usize,
-        vote: Option<Vote>,
-        committed: Option<LogId>,
-        purged: Option<LogId>,
-        last: Option<LogId>,
-    ) -> Self {
-        Self {
-            vote,
-            committed,
-            committed_changed: false,
-            purged,
-            last,
-            cached: VecDeque::new(),
-            bytes: 0,
-            limit,
-            next_ticket: 1,
-            durable_ticket: 0,
-            sizes: Sizes::default(),
-        }
+    pub(super) fn new(limit: usize, stored: &StoredLog) -> Self {
+        let StoredLog { vote, committed, purged, last, .. } = *stored;
+        Self { vote, committed, purged, last, limit, next_ticket: 1, ..Self::default() }
     }
 
     pub(super) fn purged(&self) -> Option<LogId> {
@@ -76,10 +61,7 @@ impl Tail {
 
     /// The committed log ID, if it has changed since the last call.
     pub(super) fn take_committed(&mut self) -> Option<LogId> {
-        if !std::mem::take(&mut self.committed_changed) {
-            return None;
-        }
-        self.committed
+        if std::mem::take(&mut self.committed_changed) { self.committed } else { None }
     }
 
     /// Allocates a sequence number for the entries of one append.

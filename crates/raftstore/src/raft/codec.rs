@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use prost::Message as _;
 use quorate_proto::peer as pb;
+use quorate_proto::peer::append_reply::Refusal;
 
 use crate::raft::types::{
-    Entry, LogId, MemberInfo, MemberNode, Membership, Payload, Proposal, StoredMembership, Vote,
-    log_id,
+    Entry, LogId, MemberInfo, MemberNode, Membership, Payload, Proposal, StoredMembership,
+    TypeConfig, Vote, log_id,
 };
 
 /// A message that lacks a required field or fails to decode.
@@ -55,63 +57,37 @@ pub(crate) fn vote_from(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
 }
 
 pub(crate) fn member_info_to(id: u64, info: &MemberInfo) -> pb::Member {
-    let MemberInfo {
-        name,
-        peer_url,
-        client_url,
-        promote,
-        zone,
-        standby,
-        leader_priority,
-        was_unfit,
-    } = info.clone();
     pb::Member {
         id,
-        name,
-        peer_url,
-        client_url,
-        promote,
-        zone,
-        standby,
-        leader_priority,
-        was_unfit,
+        name: info.name.clone(),
+        peer_url: info.peer_url.clone(),
+        client_url: info.client_url.clone(),
+        promote: info.promote,
+        zone: info.zone.clone(),
+        standby: info.standby,
+        leader_priority: info.leader_priority,
+        was_unfit: info.was_unfit,
     }
 }
 
 pub(crate) fn member_info_from(member: pb::Member) -> (u64, MemberNode) {
-    let pb::Member {
-        id,
-        name,
-        peer_url,
-        client_url,
-        promote,
-        zone,
-        standby,
-        leader_priority,
-        was_unfit,
-    } = member;
-    (
-        id,
-        MemberNode::new(MemberInfo {
-            name,
-            peer_url,
-            client_url,
-            promote,
-            zone,
-            standby,
-            leader_priority,
-            was_unfit,
-        }),
-    )
+    let info = MemberInfo {
+        name: member.name,
+        peer_url: member.peer_url,
+        client_url: member.client_url,
+        promote: member.promote,
+        zone: member.zone,
+        standby: member.standby,
+        leader_priority: member.leader_priority,
+        was_unfit: member.was_unfit,
+    };
+    (member.id, MemberNode::new(info))
 }
 
 pub(crate) fn membership_to(membership: &Membership) -> pb::Membership {
+    let voters = |ids: &BTreeSet<u64>| pb::Voters { ids: ids.iter().copied().collect() };
     pb::Membership {
-        configs: membership
-            .get_joint_config()
-            .iter()
-            .map(|ids| pb::Voters { ids: ids.iter().copied().collect() })
-            .collect(),
+        configs: membership.get_joint_config().iter().map(voters).collect(),
         members: membership.nodes().map(|(id, info)| member_info_to(*id, info)).collect(),
     }
 }
@@ -187,25 +163,20 @@ pub(crate) fn decode_log_id(bytes: &[u8]) -> Result<LogId, Malformed> {
     Ok(log_id_from(pb::LogId::decode(bytes).map_err(|_| Malformed("log id"))?))
 }
 
-pub(crate) fn append_request_to(
-    request: openraft::raft::AppendEntriesRequest<crate::raft::types::TypeConfig>,
-) -> pb::AppendRequest {
+pub(crate) fn append_request_to(request: AppendEntriesRequest<TypeConfig>) -> pb::AppendRequest {
+    let encode = |entry: &Entry| Bytes::from(entry_to(entry).encode_to_vec());
     pb::AppendRequest {
         vote: Some(vote_to(&request.vote)),
         previous: request.prev_log_id.map(log_id_to),
-        entries: request
-            .entries
-            .iter()
-            .map(|entry| entry_to(entry).encode_to_vec().into())
-            .collect(),
+        entries: request.entries.iter().map(encode).collect(),
         commit: request.leader_commit.map(log_id_to),
     }
 }
 
 pub(crate) fn append_request_from(
     request: pb::AppendRequest,
-) -> Result<openraft::raft::AppendEntriesRequest<crate::raft::types::TypeConfig>, Malformed> {
-    Ok(openraft::raft::AppendEntriesRequest {
+) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
+    Ok(AppendEntriesRequest {
         vote: vote_from(request.vote)?,
         prev_log_id: request.previous.map(log_id_from),
         entries: request.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
@@ -213,34 +184,29 @@ pub(crate) fn append_request_from(
     })
 }
 
-type AppendResult = openraft::raft::AppendResult<crate::raft::types::TypeConfig>;
+type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 
 pub(crate) fn append_reply_to(result: AppendResult) -> pb::AppendReply {
-    use openraft::raft::AppendError as E;
-    use pb::append_reply::Refusal;
-    match result {
-        Ok(matched) => pb::AppendReply { matched: matched.map(log_id_to), refusal: None },
-        Err(E::Conflict { log_id: id, .. }) => {
-            pb::AppendReply { matched: None, refusal: Some(Refusal::Conflict(log_id_to(id))) }
-        }
-        Err(E::HigherVote(vote)) => {
-            pb::AppendReply { matched: None, refusal: Some(Refusal::HigherVote(vote_to(&vote))) }
-        }
-    }
+    let refusal = match result {
+        Ok(matched) => return pb::AppendReply { matched: matched.map(log_id_to), refusal: None },
+        Err(AppendError::Conflict { log_id: id, .. }) => Refusal::Conflict(log_id_to(id)),
+        Err(AppendError::HigherVote(vote)) => Refusal::HigherVote(vote_to(&vote)),
+    };
+    pb::AppendReply { matched: None, refusal: Some(refusal) }
 }
 
 pub(crate) fn append_reply_from(reply: pb::AppendReply) -> Result<AppendResult, Malformed> {
-    use openraft::raft::AppendError as E;
-    use pb::append_reply::Refusal;
     Ok(match reply.refusal {
         None => Ok(reply.matched.map(log_id_from)),
-        Some(Refusal::Conflict(id)) => Err(E::Conflict { log_id: log_id_from(id), hint: None }),
-        Some(Refusal::HigherVote(vote)) => Err(E::HigherVote(vote_from(Some(vote))?)),
+        Some(Refusal::Conflict(id)) => {
+            Err(AppendError::Conflict { log_id: log_id_from(id), hint: None })
+        }
+        Some(Refusal::HigherVote(vote)) => Err(AppendError::HigherVote(vote_from(Some(vote))?)),
     })
 }
 
-type VoteRequest = openraft::raft::VoteRequest<crate::raft::types::TypeConfig>;
-type VoteResponse = openraft::raft::VoteResponse<crate::raft::types::TypeConfig>;
+type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
+type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 
 pub(crate) fn vote_request_to(request: &VoteRequest) -> pb::VoteRequest {
     pb::VoteRequest {

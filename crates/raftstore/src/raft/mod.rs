@@ -9,8 +9,12 @@ mod runtime;
 pub(crate) mod timers;
 pub(crate) mod types;
 
+use std::sync::Arc;
+
+use openraft::async_runtime::WatchReceiver as _;
+
 use crate::state::ReplicatedState;
-use types::TypeConfig;
+use types::{StoredMembership, TypeConfig};
 
 /// The handle of this member's Raft node.
 pub(crate) type Raft = openraft::Raft<TypeConfig, ReplicatedState>;

@@ -40,9 +40,9 @@ use crate::membership::{self, AdminError, Members};
 use crate::peer::query::QueryHandler;
 use crate::peer::suspicion::SuspicionTimeout;
 use crate::peer::{Peer, Peers};
-use crate::raft::Raft;
 use crate::raft::leadership::{self, LeaderRetry};
 use crate::raft::types::MemberNode;
+use crate::raft::{Raft, latest_membership};
 use crate::reads::ReadIndex;
 use crate::recovery::repair::journal::Journal;
 use crate::recovery::repair::vote_guard::VoteGuard;
@@ -182,10 +182,9 @@ impl RaftStore {
     /// Idempotent.
     pub async fn shutdown(&self) {
         let mut stopped = self.stopped.lock().await;
-        if *stopped {
+        if std::mem::replace(&mut *stopped, true) {
             return;
         }
-        *stopped = true;
         self.announce_shutdown();
         if self.raft.is_leader()
             && self.raft.voter_ids().count() > 1
@@ -238,9 +237,8 @@ impl RaftStore {
 
     /// All other members, as known to this master.
     pub(crate) fn others(&self) -> Vec<(MemberId, MemberNode)> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let nodes = metrics.membership_config.membership().nodes();
+        let stored = latest_membership(&self.raft);
+        let nodes = stored.membership().nodes();
         nodes.filter(|(id, _)| **id != self.id).map(|(id, info)| (*id, info.clone())).collect()
     }
 
@@ -292,7 +290,8 @@ impl RaftStore {
     /// Executes a membership change or leadership transfer, forwarding it to the leader if needed.
     pub(crate) async fn admin(&self, change: Change) -> Result<Option<Member>, StoreError> {
         let mut search = self.search();
-        let known = matches!(change, Change::Remove(id) if self.knows(id));
+        let knows = |id| latest_membership(&self.raft).membership().get_node(&id).is_some();
+        let known = matches!(change, Change::Remove(id) if knows(id));
         let mut again = false;
         loop {
             let ask = async {
@@ -328,20 +327,13 @@ impl RaftStore {
         }
     }
 
-    /// Whether `id` is in this master's view of the membership.
-    fn knows(&self, id: MemberId) -> bool {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.membership().get_node(&id).is_some()
-    }
-
     /// Whether this member has a name in the membership. `None` until it sees itself in the
     /// membership.
     pub(crate) fn is_named(&self) -> Option<bool> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let own = metrics.membership_config.membership().get_node(&self.id);
-        own.map(|own| !own.name.is_empty())
+        latest_membership(&self.raft)
+            .membership()
+            .get_node(&self.id)
+            .map(|own| !own.name.is_empty())
     }
 
     /// Fails while this member's CORRUPT alarm is active.
@@ -449,18 +441,16 @@ impl RaftStore {
         command: &Bytes,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
-        let leader = self.leader();
-        match leader {
+        match self.leader() {
             None => Err(ProposeError::NotLeader),
             Some((leader, _)) if leader == self.id => {
                 self.proposer.propose(command.clone(), deadline).await
             }
             Some((leader, info)) => {
                 let _permit = self.proposer.admit(1)?;
-                let peer = self
-                    .peers
-                    .get(leader, &info)
-                    .map_err(|status| ProposeError::Invalid(status.message().to_owned()))?;
+                let peer = self.peers.get(leader, &info);
+                let peer =
+                    peer.map_err(|status| ProposeError::Invalid(status.message().to_owned()))?;
                 self.forwarder.forward(peer, command.clone(), deadline).await
             }
         }
