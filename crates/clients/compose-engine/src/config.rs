@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use clap::{Args, ValueEnum};
 use quorate_cli::context::Context;
 use quorate_cli::error::Result;
-use quorate_cli::json;
 use quorate_cli::output::print;
 use quorate_compose::translate::TranslateOptions;
 use serde_json::{Value, json};
 
-use super::deployed::namespace_object;
+use super::deployed::{image_of, namespace_object};
 use super::project::{ProjectArgs, print_warnings};
 
 /// Arguments of `quorate compose config`.
@@ -53,12 +52,7 @@ impl Config {
             return workloads.iter().try_for_each(|workload| print::line(&workload.service));
         }
         if self.images {
-            let images: BTreeSet<&str> = workloads
-                .iter()
-                .map(|workload| {
-                    json::text(&workload.object, "/spec/template/spec/containers/0/image")
-                })
-                .collect();
+            let images: BTreeSet<&str> = workloads.iter().map(image_of).collect();
             return images.into_iter().try_for_each(print::line);
         }
         if workloads.iter().any(|workload| !workload.dependencies.is_empty()) {

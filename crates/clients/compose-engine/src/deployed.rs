@@ -33,6 +33,9 @@ pub const PROBE_LABEL: &str = "compose.quorate.dev/image-probe";
 /// or controller selects them.
 pub const ONE_OFF_LABEL: &str = "compose.quorate.dev/one-off";
 pub const VOLUME: &str = "PersistentVolumeClaim";
+/// JSON pointers into a workload.
+pub const IMAGE: &str = "/spec/template/spec/containers/0/image";
+pub const PULL_POLICY: &str = "/spec/template/spec/containers/0/imagePullPolicy";
 /// Every kind that a translation yields.
 pub const KINDS: [&str; 9] = [
     "Deployment",
@@ -68,22 +71,11 @@ impl Deployed {
     }
 
     async fn list_in(&self, namespace: &str, kinds: &[&str], labels: &str) -> Result<Vec<Object>> {
-        let options = &ListOptions {
-            namespace: namespace.to_owned(),
-            labels: labels.to_owned(),
-            ..ListOptions::default()
-        };
         let lists = kinds.iter().map(|kind| async move {
             let kind = resource::by_name(kind)?;
-            match retry(|| list_all(&self.client, kind, options.clone())).await {
-                // A role need not cover Ingresses unless the project has host names.
-                Err(error) if error.is("Forbidden") && kind.kind == "Ingress" => {
-                    Ok((0, Vec::new()))
-                }
-                listed => listed,
-            }
+            retry(|| list_labelled(&self.client, kind, namespace, labels)).await
         });
-        Ok(try_join_all(lists).await?.into_iter().flat_map(|(_, objects)| objects).collect())
+        Ok(try_join_all(lists).await?.into_iter().flatten().collect())
     }
 
     /// The objects of a kind in the namespace or the cluster, whoever owns them.
@@ -202,13 +194,9 @@ impl Deployed {
         Ok(self.get(&object.kind, &object.name).await?.filter(|found| found.uid == object.uid))
     }
 
-    pub async fn is_gone(&self, object: &Object) -> Result<bool> {
-        Ok(self.refresh(object).await?.is_none())
-    }
-
     pub async fn wait_until_gone(&self, object: &Object) -> Result<()> {
         let deadline = Instant::now() + DELETION_TIMEOUT;
-        while !self.is_gone(object).await? {
+        while self.refresh(object).await?.is_some() {
             if Instant::now() >= deadline {
                 return Err(CliError::local(format!(
                     "the old {} is still being deleted; run the command again when it is gone",
@@ -235,12 +223,7 @@ impl Deployed {
 
     /// The cluster's nodes, for hints; `None` if they cannot be read.
     pub async fn nodes(&self) -> Option<Vec<Object>> {
-        Some(
-            list_all(&self.client, &quorate_objects::kinds::NODE, ListOptions::default())
-                .await
-                .ok()?
-                .1,
-        )
+        list_labelled(&self.client, &quorate_objects::kinds::NODE, "", "").await.ok()
     }
 
     /// Reports that the namespace has nothing of the project, and where else it runs or which
@@ -271,6 +254,22 @@ impl Deployed {
     }
 }
 
+/// The objects that match a label selector. An empty namespace stands for all.
+pub async fn list_labelled(
+    client: &Client,
+    kind: &Kind,
+    namespace: &str,
+    labels: &str,
+) -> Result<Vec<Object>> {
+    let (namespace, labels) = (namespace.to_owned(), labels.to_owned());
+    let options = ListOptions { namespace, labels, ..ListOptions::default() };
+    match Box::pin(list_all(client, kind, options)).await {
+        // A role need not cover Ingresses unless the project has host names.
+        Err(error) if error.is("Forbidden") && kind.kind == "Ingress" => Ok(Vec::new()),
+        listed => Ok(listed?.1),
+    }
+}
+
 /// Repeats an idempotent call that no master answered, or whose outcome is unknown.
 async fn retry<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
     for _ in 1..MAX_ATTEMPTS {
@@ -287,7 +286,7 @@ pub fn namespace_object(name: &str) -> Value {
 }
 
 pub fn image_of(workload: &Workload) -> &str {
-    json::text(&workload.object, "/spec/template/spec/containers/0/image")
+    json::text(&workload.object, IMAGE)
 }
 
 /// The value of the service label; `None` for what the services share.

@@ -66,12 +66,11 @@ impl LocalImage {
             volumes: paths.map(|(path, _)| path.trim_end_matches('/').to_owned()).collect(),
             tags: tags.map(str::to_owned).collect(),
             architecture: text(&image, "/Architecture").to_owned(),
-            variants: Vec::new(),
             source: label(SOURCE_KEY).map(str::to_owned),
             is_from_compose: label("com.docker.compose.project").is_some(),
             created: time("/Created"),
             arrived: time("/Created").max(time("/Metadata/LastTagTime")),
-            fetched: None,
+            ..Self::default()
         })
     }
 

@@ -104,13 +104,10 @@ impl Down {
     /// Whether the service with this label goes.
     fn removes(&self, project: Option<&Project>, label: &str) -> bool {
         let is_it = |name: &String| service_label(name) == label;
-        let Some(project) = project else {
-            return self.services.is_empty() || self.services.iter().any(is_it);
-        };
-        if project.services.keys().any(is_it) {
-            return self.services.is_empty() || self.services.iter().any(is_it);
+        match project.filter(|project| !project.services.keys().any(is_it)) {
+            Some(project) => self.remove_orphans && !project.disabled_services.keys().any(is_it),
+            None => self.services.is_empty() || self.services.iter().any(is_it),
         }
-        self.remove_orphans && !project.disabled_services.keys().any(is_it)
     }
 
     /// `pods` are those of the whole namespace, which matter only for volumes.
@@ -199,7 +196,7 @@ impl Down {
         }
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
         for volume in &plan.volumes {
-            while !deployed.is_gone(volume).await? {
+            while deployed.refresh(volume).await?.is_some() {
                 if Instant::now() >= deadline {
                     return Err(CliError::local(format!(
                         "volume {0} is still in use; it is deleted once no pod mounts it. See \
@@ -253,26 +250,21 @@ impl Down {
         }
         if let Some(project) = project.filter(|_| self.services.is_empty()) {
             for name in plan.kept_workloads.iter().map(|workload| service_name(workload)) {
-                if project.disabled_services.contains_key(name) {
-                    eprintln!(
-                        "Kept {name}, whose profile is not enabled; --profile '*' includes it."
-                    );
+                let why = if project.disabled_services.contains_key(name) {
+                    "whose profile is not enabled; --profile '*' includes it"
                 } else {
-                    eprintln!(
-                        "Kept {name}, which the file does not define; --remove-orphans deletes it."
-                    );
-                }
+                    "which the file does not define; --remove-orphans deletes it"
+                };
+                eprintln!("Kept {name}, {why}.");
             }
         }
         for (volume, why) in &plan.kept_volumes {
+            let name = &volume.name;
             if is_terminating(volume) {
-                eprintln!(
-                    "Volume {} was deleted earlier, and goes with its last pod.",
-                    volume.name
-                );
-                continue;
+                eprintln!("Volume {name} was deleted earlier, and goes with its last pod.");
+            } else {
+                eprintln!("Kept volume {name}: {why}.");
             }
-            eprintln!("Kept volume {}: {why}.", volume.name);
         }
     }
 }

@@ -11,6 +11,10 @@ services:
 volumes: {data: {}, files: {}}
 ";
 
+fn names<'a>(workloads: &[&'a Object]) -> Vec<&'a str> {
+    workloads.iter().copied().map(service_name).collect()
+}
+
 fn deletes(plan: &Plan<'_>, kind: &str) -> usize {
     plan.deleted().filter(|object| object.kind == kind).count()
 }
@@ -18,13 +22,9 @@ fn deletes(plan: &Plan<'_>, kind: &str) -> usize {
 #[test]
 fn everything_but_volumes_goes_dependents_first() {
     let objects = deployed(FILE);
-    for project in [Some(&project(FILE, &[]).0), None] {
+    for project in [Some(&project(FILE).0), None] {
         let plan = Down::default().plan(project, &objects, &[]);
-        let order: Vec<Vec<&str>> = plan
-            .waves
-            .iter()
-            .map(|wave| wave.iter().map(|one| service_name(one)).collect())
-            .collect();
+        let order: Vec<_> = plan.waves.iter().map(|wave| names(wave)).collect();
         assert_eq!(order, [["web"], ["my_db"]]);
         assert_eq!((deletes(&plan, VOLUME), plan.kept_volumes.len()), (0, 2));
         assert_eq!(plan.deleted().count(), objects.len() - 2);
@@ -51,12 +51,9 @@ fn one_service_takes_only_its_own_along() {
 #[test]
 fn an_orphan_keeps_its_volume_and_what_is_shared() {
     let objects = deployed(FILE);
-    let (smaller, _) = project("services: {web: {image: a}}", &[]);
+    let (smaller, _) = project("services: {web: {image: a}}");
     let plan = Down { volumes: true, ..Down::default() }.plan(Some(&smaller), &objects, &[]);
-    assert_eq!(
-        plan.kept_workloads.iter().map(|one| service_name(one)).collect::<Vec<_>>(),
-        ["my_db"]
-    );
+    assert_eq!(names(&plan.kept_workloads), ["my_db"]);
     assert!(plan.supporting.iter().all(|object| service_of(object) == Some("web")));
     assert!(plan.volumes.is_empty(), "{plan:?}");
 
@@ -67,8 +64,7 @@ fn an_orphan_keeps_its_volume_and_what_is_shared() {
 #[test]
 fn a_service_of_an_inactive_profile_is_not_an_orphan() {
     let objects = deployed("services: {web: {image: a}, debug: {image: a}}");
-    let (project, _) =
-        project("services: {web: {image: a}, debug: {image: a, profiles: [x]}}", &[]);
+    let (project, _) = project("services: {web: {image: a}, debug: {image: a, profiles: [x]}}");
     let plan = Down { remove_orphans: true, ..Down::default() }.plan(Some(&project), &objects, &[]);
     assert_eq!(uids(&plan.kept_workloads), ["Deployment/debug"]);
 }
@@ -88,7 +84,7 @@ services:
   web: {image: a, volumes: ['a:/a', 'b:/b']}
   debug: {image: a, profiles: [x], volumes: ['c:/c']}
 volumes: {a: {}, b: {external: true, name: app-b}, c: {}}";
-    let (project, _) = project(changed, &[]);
+    let (project, _) = project(changed);
     let down = Down { volumes: true, ..Down::default() };
     let plan = down.plan(Some(&project), &objects, &[]);
     assert_eq!(kept(&plan), ["app-b External", "app-c InactiveProfile", "app-d Orphan"]);
@@ -117,12 +113,8 @@ fn only_pods_that_stay_keep_a_volume() {
     let pod = |name, owner, claim| {
         let spec =
             json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]});
-        of_web(
-            "Pod",
-            name,
-            owner,
-            json!({"metadata": {"labels": {PROJECT_LABEL: "app"}}, "spec": spec}),
-        )
+        let metadata = json!({"labels": {PROJECT_LABEL: "app"}});
+        of_web("Pod", name, owner, json!({"metadata": metadata, "spec": spec}))
     };
     let pods = [pod("web-1", Some("owner"), "app-files"), pod("backup", None, "app-data")];
     let plan = Down { volumes: true, ..Down::default() }.plan(None, &objects, &pods);

@@ -7,19 +7,6 @@ use std::sync::Arc;
 
 use quorate_cli::error::CliError;
 
-/// Why a flag's value is invalid.
-#[derive(Debug, thiserror::Error)]
-pub enum FlagError {
-    #[error("expected a number or \"all\"")]
-    Tail,
-    #[error("expected a duration such as 5m, or a time such as 2026-01-31T12:00:00Z")]
-    Since,
-    #[error("expected NAME=VALUE or NAME")]
-    Variable,
-    #[error("expected SERVICE=NODE")]
-    DataNode,
-}
-
 /// Why an image was not built.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {

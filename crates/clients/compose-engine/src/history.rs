@@ -50,25 +50,19 @@ impl ShowHistory {
         }
         let is_current = |one: &Release| current == Some(one.status.number);
         if matches!(self.format, Format::Json) {
-            return shown
-                .iter()
-                .try_for_each(|one| print::data(&format!("{}\n", entry(one, is_current(one)))));
+            let mut entries = shown.iter().map(|one| entry(one, is_current(one)));
+            return entries.try_for_each(|entry| print::data(&format!("{entry}\n")));
         }
-        let mut rows = vec![
-            ["RELEASE", "OUTCOME", "AGE", "USER", "COMMIT", "NOTE"].map(str::to_owned).to_vec(),
-        ];
-        rows.extend(shown.iter().map(|one| row(one, is_current(one))));
-        print::text(&table::render(&rows))?;
+        let headings = ["RELEASE", "OUTCOME", "AGE", "USER", "COMMIT", "NOTE"];
+        let rows = shown.iter().map(|one| row(one, is_current(one)));
+        print::text(&table::with_headings(&headings, rows))?;
         shown.first().filter(|_| self.number.is_some()).map_or(Ok(()), |one| print_details(one))
     }
 }
 
 fn images(release: &Release) -> BTreeMap<String, String> {
-    contents(release)
-        .services
-        .iter()
-        .map(|one| (one.name.clone(), one.image().to_owned()))
-        .collect()
+    let services = contents(release).services;
+    services.iter().map(|one| (one.name.clone(), one.image().to_owned())).collect()
 }
 
 fn entry(release: &Release, is_current: bool) -> Value {
@@ -108,12 +102,8 @@ fn row(release: &Release, is_current: bool) -> Vec<String> {
 }
 
 fn print_details(release: &Release) -> Result<()> {
-    let mut rows = vec![["SERVICE", "IMAGE"].map(str::to_owned).to_vec()];
-    rows.extend(images(release).into_iter().map(|(service, image)| vec![service, image]));
-    print::text(&format!("\n{}", table::render(&rows)))?;
-    release
-        .status
-        .error
-        .as_ref()
-        .map_or(Ok(()), |error| print::text(&hints::complete(format!("\n{error}\n"))))
+    let rows = images(release).into_iter().map(|(service, image)| vec![service, image]);
+    print::text(&format!("\n{}", table::with_headings(&["SERVICE", "IMAGE"], rows)))?;
+    let Some(error) = &release.status.error else { return Ok(()) };
+    print::text(&hints::complete(format!("\n{error}\n")))
 }

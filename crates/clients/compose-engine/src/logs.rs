@@ -23,7 +23,6 @@ use tokio::time::sleep;
 
 use super::deployed::{Deployed, check_services, has_ended, is_workload, pods_of, service_name};
 use super::project::ProjectArgs;
-use crate::error::FlagError;
 
 /// How often to look for new pods, and to reopen a log that has ended.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,18 +67,18 @@ enum Since {
     Time(Timestamp),
 }
 
-fn parse_tail(text: &str) -> Result<i64, FlagError> {
+fn parse_tail(text: &str) -> Result<i64, &'static str> {
     match text {
         "all" => Ok(-1),
-        _ => text.parse::<u32>().map(i64::from).map_err(|_| FlagError::Tail),
+        _ => text.parse::<u32>().map(i64::from).map_err(|_| "expected a number or \"all\""),
     }
 }
 
-fn parse_since(text: &str) -> Result<Since, FlagError> {
+fn parse_since(text: &str) -> Result<Since, &'static str> {
     text.parse()
         .map(Since::Time)
         .or_else(|_| duration::parse(text).map(Since::Ago))
-        .map_err(|_| FlagError::Since)
+        .map_err(|_| "expected a duration such as 5m, or a time such as 2026-01-31T12:00:00Z")
 }
 
 impl Logs {

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use quorate_cli::context::{Context, list_all};
+use quorate_cli::context::Context;
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::{print, table};
 use quorate_cli::resource;
-use quorate_client::{Client, ListOptions};
+use quorate_client::Client;
 use quorate_compose::translate::namespace_name;
 use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::own::release::Release;
 use quorate_release::capture;
 use serde_json::{Value, json};
 
-use crate::deployed::{WORKLOAD_KINDS, is_workload, label};
+use crate::deployed::{WORKLOAD_KINDS, is_workload, label, list_labelled};
 use crate::project::ProjectArgs;
 use crate::ps::Format;
 use crate::releases::history::{self, History};
@@ -54,9 +54,7 @@ impl Ls {
         if self.quiet {
             return projects.keys().try_for_each(|(name, _)| print::line(name));
         }
-        let mut rows = vec![
-            ["NAME", "NAMESPACE", "SERVICES", "RELEASE", "LAST DEPLOY"].map(str::to_owned).to_vec(),
-        ];
+        let mut rows = Vec::new();
         for ((name, namespace), Found { workloads, releases }) in projects {
             let history = History::new(releases);
             let current = history.current(&capture(&workloads)).map(|one| one.status.number);
@@ -80,8 +78,9 @@ impl Ls {
                 outcome.map_or_else(|| "-".to_owned(), |phase| format!("{phase:?}")),
             ]);
         }
+        let headings = ["NAME", "NAMESPACE", "SERVICES", "RELEASE", "LAST DEPLOY"];
         match self.format {
-            Format::Table => print::text(&table::render(&rows)),
+            Format::Table => print::text(&table::with_headings(&headings, rows)),
             Format::Json => Ok(()),
         }
     }
@@ -91,12 +90,8 @@ impl Ls {
 async fn find(client: &Client, namespace: &str) -> Result<BTreeMap<(String, String), Found>> {
     let mut projects: BTreeMap<(String, String), Found> = BTreeMap::new();
     for kind in WORKLOAD_KINDS {
-        let options = ListOptions {
-            namespace: namespace.to_owned(),
-            labels: PROJECT_LABEL.to_owned(),
-            ..ListOptions::default()
-        };
-        let (_, objects) = Box::pin(list_all(client, resource::by_name(kind)?, options)).await?;
+        let objects =
+            list_labelled(client, resource::by_name(kind)?, namespace, PROJECT_LABEL).await?;
         for object in objects.into_iter().filter(is_workload) {
             let name = label(&object.value, PROJECT_LABEL).unwrap_or_default().to_owned();
             projects.entry((name, object.namespace)).or_default().workloads.push(object.value);

@@ -13,8 +13,6 @@ use quorate_cli::output::hints::Selection;
 use quorate_compose::translate::{Application, TranslateOptions, translate};
 use quorate_compose::{Diagnostic, Diagnostics, FileKind, Files, Metadata, Options, Project};
 
-use crate::error::FlagError;
-
 const MAX_STDIN_BYTES: u64 = 16 << 20;
 const SELECTING_VARIABLES: [&str; 4] =
     ["COMPOSE_PROJECT_NAME", "COMPOSE_FILE", "COMPOSE_PROFILES", "COMPOSE_ENV_FILES"];
@@ -56,22 +54,11 @@ impl ProjectArgs {
 
     /// Adds the flags that follow the subcommand.
     pub fn and(mut self, later: Self) -> Self {
-        let Self {
-            file,
-            project_name,
-            profile,
-            env_file,
-            project_directory,
-            contents,
-            counterparts,
-        } = later;
-        self.counterparts.extend(counterparts);
-        self.file.extend(file);
-        self.project_name = project_name.or(self.project_name);
-        self.profile.extend(profile);
-        self.env_file.extend(env_file);
-        self.project_directory = project_directory.or(self.project_directory);
-        self.contents.extend(contents);
+        self.file.extend(later.file);
+        self.project_name = later.project_name.or(self.project_name);
+        self.profile.extend(later.profile);
+        self.env_file.extend(later.env_file);
+        self.project_directory = later.project_directory.or(self.project_directory);
         self
     }
 
@@ -231,13 +218,13 @@ pub struct Variable {
 }
 
 impl Variable {
-    pub fn parse(text: &str) -> Result<Self, FlagError> {
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (text, env::var(text).ok()),
         };
         if name.is_empty() {
-            return Err(FlagError::Variable);
+            return Err("expected NAME=VALUE or NAME");
         }
         Ok(Self { name: name.to_owned(), value })
     }

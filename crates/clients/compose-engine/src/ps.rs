@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use quorate_cli::context::Context;
 use quorate_cli::error::Result;
-use quorate_cli::json::{int, list, text};
+use quorate_cli::json::{int, list, plain, text};
 use quorate_cli::output::{print, table};
 use quorate_client::Object;
 use quorate_compose::translate::IMAGE_NAME_ANNOTATION;
@@ -91,24 +91,17 @@ impl Ps {
         }
         let nodes = deployed.nodes().await.unwrap_or_default();
         let unserved = unserved(&nodes, &objects);
-        let heading = ["NAME", "IMAGE", "SERVICE", "NODE", "STATUS", "RESTARTS", "PORTS"];
-        let mut rows = vec![heading.map(str::to_owned).to_vec()];
-        for (pod, status) in &pods {
+        let mut entries = pods.iter().map(|(pod, status)| {
             let ports = reachable(&objects, service_of(pod).unwrap_or_default(), &[pod], &unserved);
-            let entry = entry(&project, pod, status, &ports);
-            match self.format {
-                Format::Json => print::data(&format!("{entry}\n"))?,
-                Format::Table => rows.push(
-                    ["Name", "Image", "Service", "Node", "Status", "Restarts", "Ports"]
-                        .map(|key| quorate_cli::json::plain(&entry[key]))
-                        .to_vec(),
-                ),
-            }
+            entry(&project, pod, status, &ports)
+        });
+        if matches!(self.format, Format::Json) {
+            return entries.try_for_each(|entry| print::data(&format!("{entry}\n")));
         }
-        match self.format {
-            Format::Json => Ok(()),
-            Format::Table => print::text(&table::render(&rows)),
-        }
+        let keys = ["Name", "Image", "Service", "Node", "Status", "Restarts", "Ports"];
+        let mut rows = vec![keys.map(str::to_uppercase).to_vec()];
+        rows.extend(entries.map(|entry| keys.map(|key| plain(&entry[key])).to_vec()));
+        print::text(&table::render(&rows))
     }
 }
 

@@ -13,7 +13,7 @@ use quorate_compose::translate::{TranslateOptions, Workload};
 use quorate_release::stopped::PULLED_ANNOTATION;
 use serde_json::json;
 
-use super::deployed::{Deployed, WORKLOAD_KINDS, image_of};
+use super::deployed::{Deployed, IMAGE, WORKLOAD_KINDS, image_of};
 use super::project::ProjectArgs;
 use super::up::{CONCURRENT_PROBES, Changes, Prober, State, WaitTimeout};
 
@@ -112,10 +112,8 @@ async fn pull(prober: &Prober<'_>, workload: &Workload, existing: &[Object]) -> 
     let Some(reference) = report.reference(name).filter(|_| !has_digest) else {
         return Ok(name.to_owned());
     };
-    let is_outdated = |stored: &&Object| {
-        stored.name == workload.name
-            && text(&stored.value, "/spec/template/spec/containers/0/image") != reference
-    };
+    let is_outdated =
+        |stored: &&Object| stored.name == workload.name && text(&stored.value, IMAGE) != reference;
     if let Some(stored) = existing.iter().find(is_outdated) {
         let patch = json!({"metadata": {"annotations": {PULLED_ANNOTATION: reference}}});
         deployed.patch(&stored.kind, &stored.name, &patch).await?;

@@ -9,11 +9,12 @@ use quorate_objects::own::operation::Phase;
 use quorate_objects::own::release::{Release, Status};
 use serde_json::{Value, json};
 
+use crate::docker::LocalImage;
+
 /// Loads and translates a Compose file as project `app`.
-pub fn project(yaml: &str, services: &[&str]) -> (Project, Application) {
+pub fn project(yaml: &str) -> (Project, Application) {
     let files = MemoryFiles::default().with("/app/compose.yaml", yaml);
-    let services = services.iter().map(|name| (*name).to_owned()).collect();
-    let options = Options { working_directory: "/app".into(), services, ..Options::default() };
+    let options = Options { working_directory: "/app".into(), ..Options::default() };
     let project = load(&options, &files).unwrap();
     let application = translate(&project, &TranslateOptions::default(), &files).unwrap();
     (project, application)
@@ -21,7 +22,7 @@ pub fn project(yaml: &str, services: &[&str]) -> (Project, Application) {
 
 /// A release of a whole Compose file.
 pub fn release(number: u32, phase: Phase, yaml: &str) -> Release {
-    let (project, application) = project(yaml, &[]);
+    let (project, application) = project(yaml);
     let spec = spec_of(&project, &application, &Vec::from_iter(&application.workloads));
     Release { spec, status: Status { number, phase, ..Status::default() }, ..Release::default() }
 }
@@ -42,7 +43,7 @@ pub fn stored(value: &Value) -> Object {
 
 /// What `up` stores for a Compose file.
 pub fn deployed(yaml: &str) -> Vec<Object> {
-    project(yaml, &[]).1.objects().map(stored).collect()
+    project(yaml).1.objects().map(stored).collect()
 }
 
 /// An object of the service `web`, with the `spec` and `status` of `body`.
@@ -58,4 +59,10 @@ pub fn of_web(kind: &str, name: &str, owner: Option<&str>, mut body: Value) -> O
 
 pub fn uids<'a>(objects: &[&'a Object]) -> Vec<&'a str> {
     objects.iter().map(|object| object.uid.as_str()).collect()
+}
+
+/// An image with the ID `sha256:id`.
+pub fn image(digests: &[&str]) -> LocalImage {
+    let digests = digests.iter().map(|digest| (*digest).to_owned()).collect();
+    LocalImage { id: "sha256:id".to_owned(), digests, ..LocalImage::default() }
 }

@@ -1,7 +1,5 @@
 //! The reasons for which `compose down` keeps a volume.
 
-use std::fmt;
-
 use quorate_cli::json;
 use quorate_client::Object;
 use quorate_compose::Project;
@@ -11,36 +9,22 @@ use serde_json::Value;
 use super::claims::{node_of, pinned_path};
 
 /// Why a volume is not deleted.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Kept {
+    #[error("`quorate compose down -v` deletes it")]
     NotRequested,
+    #[error("the file declares it external")]
     External,
+    #[error("its service's profile is not enabled; --profile '*' includes it")]
     InactiveProfile,
+    #[error("no service of the file uses it; --remove-orphans deletes it")]
     Orphan,
     /// It pins a directory, which `down` never deletes.
-    Pin {
-        path: String,
-        node: String,
-    },
+    #[error("it records that {path} is on node {node}")]
+    Pin { path: String, node: String },
     /// The kind and name of a pod or workload that stays.
+    #[error("{0} uses it")]
     InUse(String),
-}
-
-impl fmt::Display for Kept {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotRequested => f.write_str("`quorate compose down -v` deletes it"),
-            Self::External => f.write_str("the file declares it external"),
-            Self::InactiveProfile => {
-                f.write_str("its service's profile is not enabled; --profile '*' includes it")
-            }
-            Self::Orphan => {
-                f.write_str("no service of the file uses it; --remove-orphans deletes it")
-            }
-            Self::Pin { path, node } => write!(f, "it records that {path} is on node {node}"),
-            Self::InUse(user) => write!(f, "{user} uses it"),
-        }
-    }
 }
 
 /// A pin stays once it has a node.

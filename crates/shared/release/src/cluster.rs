@@ -23,7 +23,6 @@ const HEALTH_KINDS: [&str; 8] = [
 ];
 pub(crate) const TRAFFIC_KINDS: [&str; 2] = ["Ingress", "NetworkPolicy"];
 
-/// Why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// It may have taken effect, and is worth repeating.

@@ -57,13 +57,8 @@ pub struct Difference {
 impl Difference {
     fn new(manifest: &Value, change: Change) -> Self {
         let service = is_workload(manifest).then(|| service_name(manifest).to_owned());
-        Self {
-            reference: reference(manifest),
-            service,
-            change,
-            restarts: false,
-            fields: Vec::new(),
-        }
+        let reference = reference(manifest);
+        Self { reference, service, change, restarts: false, fields: Vec::new() }
     }
 
     fn between(stored: Option<&Value>, manifest: &Value) -> Self {

@@ -217,12 +217,8 @@ impl<C: Cluster> Round<'_, C> {
             return self.wait_until_gone(deleted);
         }
         // An interrupted `down` may have left one half deleted.
-        let dying = plan
-            .prerequisites
-            .iter()
-            .filter_map(|one| live.find(one))
-            .find(|one| is_terminating(one));
-        if let Some(object) = dying {
+        let mut stored = plan.prerequisites.iter().filter_map(|one| live.find(one));
+        if let Some(object) = stored.find(|one| is_terminating(one)) {
             return self.wait_until_gone(object);
         }
         self.apply_all(&plan.prerequisites, live).await?;

@@ -97,9 +97,7 @@ fn cancelling_before_each_round_leaves_the_previous_release() {
         let mut run = cluster.begin(&file);
         assert!((0..round).all(|_| run.round()));
         // The leader has run one more round than it could store.
-        let stored = run.progress.clone();
-        run.round();
-        run.progress = stored;
+        run.lose_round();
         run.progress.cancel("cancelled");
         run.ends(Outcome::Undone);
         assert_eq!(lasting(&cluster), lasting(&base), "round {round}");
@@ -116,9 +114,7 @@ fn a_lost_round_or_response_changes_nothing_in_either_direction() {
             let mut run = cluster.begin(&file);
             if case < rounds {
                 assert!((0..case).all(|_| run.round()));
-                let stored = run.progress.clone();
-                run.round();
-                run.progress = stored;
+                run.lose_round();
             } else {
                 cluster.world().fault = Some((case - rounds + 1, Error::Temporary("lost".into())));
             }
@@ -135,9 +131,7 @@ fn recreating_happens_once_even_if_every_round_is_repeated() {
     let mut run = cluster.begin(FIRST);
     run.spec.services.iter_mut().for_each(|one| one.action = Action::Recreate);
     while run.round() {
-        let stored = run.progress.clone();
-        run.round();
-        run.progress = stored;
+        run.lose_round();
     }
     assert_eq!(cluster.starts(), "admin:a db:a edge:a migrate:a web:a");
     cluster.begin(FIRST).ends(Outcome::Succeeded);

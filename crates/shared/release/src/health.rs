@@ -83,16 +83,11 @@ impl<'a> Health<'a> {
                 let text = format!("cannot use its volume {}: {}", name(claim), blocker(claim)?);
                 Some(problem(Severity::Fatal, text))
             }));
-            let lost = objects
-                .iter()
-                .filter(|one| pods.is_empty() && is_terminating(one))
-                .find_map(outage);
-            problems.extend(lost.map(|verdict| {
-                problem(
-                    Severity::Stuck,
-                    format!("waits for its previous pod: {}", text(verdict, "/message")),
-                )
-            }));
+            let mut leaving = objects.iter().filter(|one| pods.is_empty() && is_terminating(one));
+            if let Some(verdict) = leaving.find_map(outage) {
+                let text = format!("waits for its previous pod: {}", text(verdict, "/message"));
+                problems.push(problem(Severity::Stuck, text));
+            }
         }
         problems.sort_by_key(|problem| problem.severity);
         let rolled_out = if is_job {

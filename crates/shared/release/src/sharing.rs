@@ -17,25 +17,18 @@ pub fn claims(workload: &Value) -> impl Iterator<Item = &str> {
         .filter_map(|one| one["persistentVolumeClaim"]["claimName"].as_str())
 }
 
-fn writable(workload: &Value) -> impl Iterator<Item = &Value> {
-    list(workload, VOLUMES).iter().filter(move |volume| {
-        let mut mounts =
-            list(workload, CONTAINERS).iter().flat_map(|one| list(one, "/volumeMounts"));
-        mounts.any(|mount| mount["name"] == volume["name"] && mount["readOnly"] != true)
+/// The writable mounts of a workload, each with its volume.
+fn writable(workload: &Value) -> impl Iterator<Item = (&Value, &Value)> {
+    let mounts = list(workload, CONTAINERS).iter().flat_map(|one| list(one, "/volumeMounts"));
+    mounts.filter(|mount| mount["readOnly"] != true).filter_map(move |mount| {
+        Some((mount, list(workload, VOLUMES).iter().find(|one| one["name"] == mount["name"])?))
     })
-}
-
-fn written_paths(workload: &Value) -> impl Iterator<Item = &Path> {
-    let paths = writable(workload).filter_map(|volume| volume["hostPath"]["path"].as_str());
-    paths.map(Path::new).filter(|path| is_data_path(path))
 }
 
 /// The data paths on the node that a workload writes to, each after its path in the container.
 #[must_use]
 pub fn written_directories(workload: &Value) -> Vec<(&str, &Path)> {
-    let mounts = list(workload, CONTAINERS).iter().flat_map(|one| list(one, "/volumeMounts"));
-    let found = mounts.filter(|mount| mount["readOnly"] != true).filter_map(|mount| {
-        let volume = list(workload, VOLUMES).iter().find(|one| one["name"] == mount["name"])?;
+    let found = writable(workload).filter_map(|(mount, volume)| {
         Some((text(mount, "/mountPath"), Path::new(volume["hostPath"]["path"].as_str()?)))
     });
     found.filter(|(_, path)| is_data_path(path)).collect()
@@ -61,13 +54,14 @@ pub fn switched_directory(old: &Value, new: &Value) -> Option<String> {
 
 /// Whether its containers can write to something that outlives them.
 pub fn writes_data(workload: &Value) -> bool {
-    writable(workload).any(|volume| volume["persistentVolumeClaim"].is_object())
-        || written_paths(workload).next().is_some()
+    writable(workload).any(|(_, volume)| volume["persistentVolumeClaim"].is_object())
+        || !written_directories(workload).is_empty()
 }
 
 pub fn share_data(a: &Value, b: &Value) -> bool {
+    let (ours, theirs) = (written_directories(a), written_directories(b));
     claims(a).any(|claim| claims(b).any(|other| other == claim))
-        || written_paths(a).any(|path| written_paths(b).any(|other| overlaps(path, other)))
+        || ours.iter().any(|(_, path)| theirs.iter().any(|(_, other)| overlaps(path, other)))
 }
 
 /// The ports that a Service or workload takes on nodes, each with whether it is UDP.

@@ -90,6 +90,7 @@ fn remove_nulls(value: &mut Value) {
 fn describe(stored: &Value, files: &[&Value]) -> Service {
     let mut named = BTreeSet::new();
     strings(&stored["spec"], &mut named);
+    let used = files.iter().copied().filter(|one| named.contains(name(one)));
     let needs = annotation(stored, DEPENDS_ON_ANNOTATION).unwrap_or_default().split_terminator(',');
     let dependency = |service: &str| Dependency {
         service: service.to_owned(),
@@ -99,12 +100,7 @@ fn describe(stored: &Value, files: &[&Value]) -> Service {
     Service {
         name: service_name(stored).to_owned(),
         workload: manifest_of(stored),
-        files: files
-            .iter()
-            .copied()
-            .filter(|one| named.contains(name(one)))
-            .map(reference_to)
-            .collect(),
+        files: used.map(reference_to).collect(),
         dependencies: needs.map(dependency).collect(),
         // A Job that still runs may be a server with `restart: "no"`.
         must_complete: is_job(stored)

@@ -236,14 +236,12 @@ impl Memory {
 impl Cluster for Memory {
     async fn list(&self, kind: &str, labels: &str) -> Result<Vec<Value>, Error> {
         let world = self.world();
+        world.list_error.clone().map_or(Ok(()), Err)?;
         let fits = |one: &&Value| {
             one["kind"] == kind
                 && labels.split_once('=').is_none_or(|(key, value)| label(one, key) == Some(value))
         };
-        world
-            .list_error
-            .clone()
-            .map_or(Ok(world.objects.iter().filter(fits).cloned().collect()), Err)
+        Ok(world.objects.iter().filter(fits).cloned().collect())
     }
 
     async fn apply(&self, manifest: &Value) -> Result<Value, Error> {
@@ -309,6 +307,13 @@ impl Run<'_> {
         self.progress = serde_json::from_value(json!(self.progress)).unwrap();
         self.cluster.world().tick();
         !matches!(next, Ok(Next::Done(_)))
+    }
+
+    /// Runs a round whose progress is not stored.
+    pub fn lose_round(&mut self) {
+        let stored = self.progress.clone();
+        self.round();
+        self.progress = stored;
     }
 
     /// Returns the report.

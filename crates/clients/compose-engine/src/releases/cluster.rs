@@ -12,7 +12,7 @@ use quorate_release::{Cluster, Error};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::deployed::Deployed;
+use crate::deployed::{Deployed, list_labelled};
 use crate::printable;
 
 const LOG_LINES: i64 = 10;
@@ -34,16 +34,8 @@ fn classify(error: impl Into<CliError>) -> Error {
 impl Cluster for Deployed {
     async fn list(&self, kind: &str, labels: &str) -> Result<Vec<Value>, Error> {
         let kind = resource::by_name(kind).map_err(classify)?;
-        let options = ListOptions {
-            namespace: self.namespace.clone(),
-            labels: labels.to_owned(),
-            ..ListOptions::default()
-        };
-        match Box::pin(list_all(&self.client, kind, options)).await {
-            Ok((_, objects)) => Ok(objects.into_iter().map(|object| object.value).collect()),
-            Err(error) if error.is("Forbidden") && kind.kind == "Ingress" => Ok(Vec::new()),
-            Err(error) => Err(classify(error)),
-        }
+        let objects = list_labelled(&self.client, kind, &self.namespace, labels).await;
+        Ok(objects.map_err(classify)?.into_iter().map(|object| object.value).collect())
     }
 
     async fn apply(&self, manifest: &Value) -> Result<Value, Error> {
@@ -55,17 +47,9 @@ impl Cluster for Deployed {
     async fn patch(&self, stored: &Value, patch: &Value) -> Result<(), Error> {
         let kind = resource::kind_of(stored).map_err(classify)?;
         let (namespace, options) = (&self.namespace, PatchOptions::default());
-        Box::pin(self.client.patch(
-            kind,
-            namespace,
-            name(stored),
-            PatchType::Merge,
-            patch,
-            &options,
-        ))
-        .await
-        .map(drop)
-        .map_err(classify)
+        let call =
+            self.client.patch(kind, namespace, name(stored), PatchType::Merge, patch, &options);
+        Box::pin(call).await.map(drop).map_err(classify)
     }
 
     async fn delete(&self, stored: &Value, foreground: bool) -> Result<(), Error> {
@@ -92,9 +76,8 @@ impl Cluster for Deployed {
         let kind = resource::by_name("events").ok()?;
         let (_, events) = Box::pin(list_all(&self.client, kind, options)).await.ok()?;
         let telling = events.iter().filter(|event| event.value["reason"] != "BackOff");
-        telling
-            .max_by_key(|event| event.revision)
-            .map(|event| printable(text(&event.value, "/message")))
+        let newest = telling.max_by_key(|event| event.revision)?;
+        Some(printable(text(&newest.value, "/message")))
     }
 
     async fn last_lines(&self, pod: &Value) -> Option<String> {

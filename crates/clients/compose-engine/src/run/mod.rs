@@ -196,7 +196,6 @@ impl Run {
             // Otherwise `up` has printed them, unless they are about a label of this command.
             prints_warnings: written.iter().any(is_new) || !self.label.is_empty(),
             prints_objects: false,
-            dry_run: false,
         };
         let plan = Box::pin(Plan::make(context, args, project, deployed, &request)).await?;
         let Plan { changes, application, existing, state } = &plan;

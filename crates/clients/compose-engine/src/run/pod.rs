@@ -116,7 +116,7 @@ mod tests {
     use crate::testing::project;
 
     fn one_off(yaml: &str) -> OneOff {
-        let application = project(yaml, &[]).1;
+        let application = project(yaml).1;
         OneOff::new(&application, &application.workloads[0], None, None)
     }
 

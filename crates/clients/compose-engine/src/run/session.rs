@@ -119,10 +119,8 @@ impl Session<'_> {
                 return Ok(None);
             }
             if has_ended(&pod) {
-                return Err(failed(&format!(
-                    "has failed: {}",
-                    text(&pod.value, "/status/message")
-                )));
+                let why = text(&pod.value, "/status/message");
+                return Err(failed(&format!("has failed: {why}")));
             }
             let (severity, why) = pod_problem(&pod.value)
                 .map_or((Severity::Pending, "has not started".to_owned()), |p| {

@@ -25,7 +25,7 @@ impl Checkout {
 
     fn read(&self, services: &str) -> Result<Option<Source>, SourceError> {
         let services = services.replace("ROOT", self.0.path().to_str().unwrap());
-        let (project, application) = project(&format!("services: {{{services}}}"), &[]);
+        let (project, application) = project(&format!("services: {{{services}}}"));
         let all = Recipe::all(&project, &application.workloads);
         all.iter().find(|one| one.service == "web").unwrap().read(&all)
     }

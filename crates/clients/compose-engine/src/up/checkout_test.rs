@@ -6,7 +6,7 @@ fn file(mounts: &str) -> String {
 }
 
 fn kept(mounts: &str, existing: &[Object]) -> Result<String> {
-    let found = redirect(&mut project(&file(mounts), &[]).0, existing)?;
+    let found = redirect(&mut project(&file(mounts)).0, existing)?;
     Ok(Vec::from_iter(found.keys().map(|path| path.display().to_string())).join(" "))
 }
 
@@ -26,7 +26,7 @@ fn another_checkout_mounts_the_deployed_directory() {
     assert_eq!(kept(mounts, &existing).unwrap(), "/old/d /old/d/dump");
     assert_eq!(kept(mounts, &deployed(&file(mounts))).unwrap(), "");
     assert_eq!(kept("'./e:/d'", &existing).unwrap(), "");
-    let mut moved = project(&file("'./d:/d'"), &[]).0;
+    let mut moved = project(&file("'./d:/d'")).0;
     redirect(&mut moved, &existing).unwrap();
     assert_eq!(binds(&moved)[0].path, Path::new("/old/d"));
 }

@@ -139,30 +139,19 @@ impl<'a> Data<'a> {
         existing: &[Object],
         choices: &Choices<'_>,
     ) -> Result<()> {
-        let (stated, adopt) = (&choices.stated, !choices.no_adopt);
-        self.check_stated(stated)?;
+        self.check_stated(&choices.stated)?;
         let State { claims, pods, nodes } = self.state;
         for workload in &self.selected {
             super::settled::check_settled(&workload.object, claims, pods)?;
         }
         let earlier = &self.read_earlier().await?;
-        let (workloads, none) = (&self.application.workloads, Host::default());
-        let mut facts = Facts {
-            claims,
-            pods,
-            nodes: nodes.as_deref(),
-            existing,
-            host: &none,
-            earlier,
-            workloads,
-            stated,
-            adopt,
+        let host = &if self.has_new_claims() {
+            Host::survey(&project.name, &self.groups, self.state.nodes()).await
+        } else {
+            Host::default()
         };
-        let host;
-        if self.has_new_claims() {
-            host = Host::survey(&project.name, &self.groups, self.state.nodes()).await;
-            facts.host = &host;
-        }
+        let (nodes, workloads) = (nodes.as_deref(), &self.application.workloads);
+        let facts = Facts { claims, pods, nodes, existing, host, earlier, workloads, choices };
         let (mut located, mut problems) = (Vec::new(), Vec::new());
         for group in &self.groups {
             match locate(group, &facts).and_then(|found| self.check_unused(group, found)) {
@@ -196,13 +185,9 @@ impl<'a> Data<'a> {
     }
 
     fn has_new_claims(&self) -> bool {
-        let placed = || {
-            self.state.claims.iter().filter(|one| claims::is_placed(one) && !is_terminating(one))
-        };
-        self.groups
-            .iter()
-            .flat_map(|group| group.claims())
-            .any(|name| placed().all(|one| one.name != *name))
+        let has_data = |claim: &&Object| claims::is_placed(claim) && !is_terminating(claim);
+        let mut wanted = self.groups.iter().flat_map(|group| group.claims());
+        wanted.any(|name| self.state.claims.iter().filter(has_data).all(|one| one.name != *name))
     }
 
     /// The part of [`Self::secure`] that needs no image, so that a refused deploy builds none.
@@ -283,17 +268,13 @@ impl<'a> Data<'a> {
     }
 
     fn check_stated(&self, stated: &BTreeMap<String, String>) -> Result<()> {
+        let nodes = self.state.nodes.as_ref();
         for (service, node) in stated {
             let problem = if !self.groups.iter().any(|group| group.services.contains(service)) {
                 format!(
                     "this command starts no service {service} that has a volume or a writable bind mount"
                 )
-            } else if self
-                .state
-                .nodes
-                .as_ref()
-                .is_some_and(|all| all.iter().all(|n| n.name != *node))
-            {
+            } else if nodes.is_some_and(|all| all.iter().all(|n| n.name != *node)) {
                 format!("there is no node {node}; see `quorate get nodes`")
             } else {
                 continue;
@@ -342,11 +323,8 @@ impl<'a> Data<'a> {
     ) -> Result<()> {
         let Some(node) = &found.node else { return Ok(()) };
         // An interrupted `down -v` may have left claims half deleted.
-        let leaving = facts
-            .claims
-            .iter()
-            .filter(|c| is_terminating(c) && group.claims().any(|n| *n == c.name));
-        for claim in found.overruled.iter().copied().chain(leaving) {
+        let own = facts.claims.iter().filter(|one| group.claims().any(|name| *name == one.name));
+        for claim in found.overruled.iter().copied().chain(own.filter(|one| is_terminating(one))) {
             self.deployed.delete(claim).await?;
             self.deployed.wait_until_gone(claim).await?;
         }

@@ -16,14 +16,14 @@ fn of_old_project(mut object: Object) -> Object {
 }
 
 fn bound_claim() -> Object {
-    let mut claim = stored(&project(FILE, &[]).1.shared[0]);
+    let mut claim = stored(&project(FILE).1.shared[0]);
     claim.value["spec"]["volumeName"] = json!("pv");
     claim
 }
 
 #[test]
 fn restored_pin_is_taken_over() {
-    let mut application = project(FILE, &[]).1;
+    let mut application = project(FILE).1;
     let spec =
         json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "5Gi"}}});
     let metadata = json!({"name": name(&application.shared[1])});
@@ -55,8 +55,8 @@ fn unreachable_data_stops_up() {
 
 #[test]
 fn renamed_service_never_runs_twice() {
-    let old = project(FILE, &[]).1.workloads.remove(0);
-    let new = project(&FILE.replace("db", "pg"), &[]).1.workloads.remove(0);
+    let old = project(FILE).1.workloads.remove(0);
+    let new = project(&FILE.replace("db", "pg")).1.workloads.remove(0);
     let pod = stored(&old.object["spec"]["template"]);
     let world = Earlier { pods: vec![pod.clone()], ..earlier() };
     let refusal = world.check_renamed(&new, |_| true).unwrap_err().to_string();
@@ -72,7 +72,7 @@ fn renamed_service_never_runs_twice() {
 
 #[test]
 fn stopped_service_does_not_start_beside_its_successor() {
-    let mut workload = project(FILE, &[]).1.workloads.remove(0).object;
+    let mut workload = project(FILE).1.workloads.remove(0).object;
     let successor = of_old_project(stored(&workload["spec"]["template"]));
     let world = Earlier { pods: vec![successor], ..earlier() };
     world.check_resumed(&stored(&workload)).unwrap();
@@ -86,7 +86,7 @@ fn stopped_service_does_not_start_beside_its_successor() {
 
 #[test]
 fn renamed_volume_is_warned_of() {
-    let (renamed, application) = project(&FILE.replace("v:", "w:"), &[]);
+    let (renamed, application) = project(&FILE.replace("v:", "w:"));
     let world = Earlier { claims: vec![bound_claim()], ..earlier() };
     assert!(world.hint(&renamed, &application.data[0], "app-w").unwrap().contains("name: app-v"));
 }
@@ -94,7 +94,7 @@ fn renamed_volume_is_warned_of() {
 #[test]
 fn another_projects_volume_is_not_part_of_the_release() {
     let file = "services: {web: {image: a, volumes: ['v:/v']}}\nvolumes: {v: {name: common}}";
-    let (file, mut application) = project(file, &[]);
+    let (file, mut application) = project(file);
     let mut theirs = application.shared.iter().find(|one| one["kind"] == VOLUME).unwrap().clone();
     theirs["metadata"]["labels"][PROJECT_LABEL] = "other".into();
     take_over(&mut application, &mut [stored(&theirs)]);

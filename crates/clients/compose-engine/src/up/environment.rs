@@ -125,7 +125,7 @@ mod tests {
     }
 
     fn up(yaml: &str, existing: &[Object], recreated: &[String]) -> Application {
-        let (project, files) = (project(yaml, &[]).0, MemoryFiles::default());
+        let (project, files) = (project(yaml).0, MemoryFiles::default());
         conceal(TranslateOptions::default(), existing, &project.selected, recreated, |options| {
             Ok(translate(&project, options, &files).unwrap())
         })
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_service_of_release_0_3_changes_only_with_its_pods() {
-        let earlier = project(FILE, &[]).1;
+        let earlier = project(FILE).1;
         let existing = store(&earlier);
         let unchanged = up(FILE, &existing, &[]);
         assert!(unchanged.objects().eq(earlier.objects()));

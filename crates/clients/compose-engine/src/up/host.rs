@@ -55,9 +55,9 @@ impl Host {
             let arguments: Vec<&str> =
                 ["container", "inspect"].into_iter().chain(ids.lines()).collect();
             let found = docker(&arguments).await.and_then(|all| serde_json::from_str(&all).ok());
-            list(&found.unwrap_or_default(), "")
-                .iter()
-                .for_each(|one| host.note_user(project, one));
+            for container in list(&found.unwrap_or_default(), "") {
+                host.note_user(project, container);
+            }
         }
         host
     }

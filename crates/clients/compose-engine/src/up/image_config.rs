@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::probe::{CONCURRENT_PROBES, Prober, probe_pod};
 use super::query::Query;
-use crate::deployed::{annotation, is_workload, service_of};
+use crate::deployed::{PULL_POLICY, annotation, is_workload, service_of};
 use crate::docker::docker;
 
 /// The inputs of the search.
@@ -65,8 +65,7 @@ impl ConfigSearch<'_> {
         if !prober.may_probe(workload) {
             return None;
         }
-        let policy = text(&workload.object, "/spec/template/spec/containers/0/imagePullPolicy");
-        let mut pod = probe_pod(workload, &deployed.project, policy);
+        let mut pod = probe_pod(workload, &deployed.project, text(&workload.object, PULL_POLICY));
         pod["metadata"]["annotations"][DESCRIBE_IMAGE] = json!("true");
         prober.prefer_own_node(workload, &mut pod["spec"]);
         let query = Query { deployed, timeout, scheduling_timeout: Duration::ZERO };
@@ -127,7 +126,7 @@ mod tests {
     use crate::testing::{deployed, of_web, project};
 
     fn workload(keys: &str) -> Value {
-        project(&format!("services: {{web: {{{keys}}}}}"), &[]).1.workloads[0].object.clone()
+        project(&format!("services: {{web: {{{keys}}}}}")).1.workloads[0].object.clone()
     }
 
     #[test]

@@ -1,14 +1,10 @@
 use jiff::Timestamp;
 
 use super::*;
+use crate::testing::image;
 use crate::up::image_choice::Record;
 
 const ID: &str = "sha256:id";
-
-fn image(digests: &[&str]) -> LocalImage {
-    let digests = digests.iter().map(|digest| (*digest).to_owned()).collect();
-    LocalImage { id: ID.to_owned(), digests, ..LocalImage::default() }
-}
 
 #[test]
 fn the_classic_store_tells_by_its_digests() {

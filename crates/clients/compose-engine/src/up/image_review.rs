@@ -335,9 +335,7 @@ impl Reviewer<'_> {
 }
 
 fn announce_local(subject: &Subject<'_>, local: &LocalImage) {
-    let (id, age) = (&local.id, time::age(local.created, subject.candidates.now));
-    eprintln!(
-        "{} uses this machine's {} ({id:.19}, built {age} ago)",
-        subject.service, subject.name
-    );
+    let Subject { name, service, candidates, .. } = subject;
+    let (id, age) = (&local.id, time::age(local.created, candidates.now));
+    eprintln!("{service} uses this machine's {name} ({id:.19}, built {age} ago)");
 }

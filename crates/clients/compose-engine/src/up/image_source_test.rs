@@ -1,7 +1,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::testing::stored;
+use crate::testing::{image, stored};
 
 const FACTS: Facts<'static> = Facts {
     name: "app:1",
@@ -14,11 +14,6 @@ const FACTS: Facts<'static> = Facts {
     is_running: false,
     deployed: None,
 };
-
-fn image(digests: &[&str]) -> LocalImage {
-    let digests = digests.iter().map(|digest| (*digest).to_owned()).collect();
-    LocalImage { id: "sha256:id".to_owned(), digests, ..LocalImage::default() }
-}
 
 fn digest(digest: &str) -> ImagePin {
     ImagePin::Digest(format!("app:1@{digest}"))

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::images::Resolved;
 use super::probe::{CONCURRENT_PROBES, Prober, reported};
-use crate::deployed::{annotation, image_of, is_workload, service_of};
+use crate::deployed::{PULL_POLICY, annotation, image_of, is_workload, service_of};
 use crate::error::ProbeError;
 
 /// The inputs of the search.
@@ -41,10 +41,10 @@ impl Inspector<'_> {
         };
         let is_own = |object: &&Object| service_of(object) == Some(&workload.name);
         let pods: Vec<&Object> = self.prober.state.pods.iter().filter(is_own).collect();
-        let mut known = self.recorded(workload, image);
-        if known.is_none() {
-            known = self.inspect(workload, resolved).await;
-        }
+        let known = match self.recorded(workload, image) {
+            None => self.inspect(workload, resolved).await,
+            recorded => recorded,
+        };
         let mut volumes = match known {
             Some(paths) => ImageVolumes { image: image.to_owned(), paths },
             // Whatever has a claim must stay mounted.
@@ -80,8 +80,7 @@ impl Inspector<'_> {
         let found = match resolved.and_then(|one| one.volumes.clone()) {
             Some(found) => found,
             None if self.prober.may_probe(workload) => {
-                let policy = "/spec/template/spec/containers/0/imagePullPolicy";
-                let report = self.prober.run(workload, text(&workload.object, policy)).await;
+                let report = self.prober.run(workload, text(&workload.object, PULL_POLICY)).await;
                 report.map(|report| report.volumes)
             }
             None => return None,

@@ -18,7 +18,7 @@ use super::image_review::{Review, Verdict};
 use super::image_source::{Facts, Policy, Source, deployed_pin};
 use super::probe::{CONCURRENT_PROBES, Prober, Report};
 use crate::build::BuildPolicy;
-use crate::deployed::{image_of, is_workload, service_of};
+use crate::deployed::{IMAGE, PULL_POLICY, image_of, is_workload, service_of};
 use crate::docker::LocalImage;
 use crate::error::ProbeError;
 
@@ -119,11 +119,9 @@ impl Resolver<'_> {
             review.origin.apply(local, pushed.is_some());
         }
         // A service without `build` may use the image that another one builds.
-        let others = self.project.services.values();
+        let mut built = self.project.services.values().filter(|one| one.build.is_some());
         let buildable = users.iter().any(|one| one.build.is_some())
-            || others
-                .filter(|one| one.build.is_some())
-                .any(|one| one.image.as_deref() == Some(name));
+            || built.any(|one| one.image.as_deref() == Some(name));
         let (mut shared, mut found) = (Shared::default(), Vec::new());
         for &workload in users {
             let verdict = self.reviews.get(&workload.service).map(|review| &review.verdict);
@@ -144,9 +142,7 @@ impl Resolver<'_> {
                 shares_docker: self.shares_docker,
                 local: local.as_ref(),
                 pushed: pushed.as_deref(),
-                is_running: stored.is_some_and(|stored| {
-                    text(&stored.value, "/spec/template/spec/containers/0/image") == name
-                }),
+                is_running: stored.is_some_and(|stored| text(&stored.value, IMAGE) == name),
                 deployed: deployed.as_ref(),
             };
             let facts = match verdict {
@@ -290,8 +286,7 @@ impl Resolver<'_> {
             Ok(Push::Unsupported(why)) => why,
             // A role need not allow it, if the nodes get the image in another way.
             Err(error) if error.is("Forbidden") => {
-                let pull =
-                    text(&workload.object, "/spec/template/spec/containers/0/imagePullPolicy");
+                let pull = text(&workload.object, PULL_POLICY);
                 // If the node has no such image, the service's own pod will report that.
                 if facts.deployed != Some(&recorded)
                     && self.prober.may_probe(workload)

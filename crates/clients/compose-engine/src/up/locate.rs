@@ -3,7 +3,7 @@
 //! Everything that is known about the data becomes a [`Clue`]. Clues that disagree stop `up`, because
 //! a guess could start a database on an empty directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use quorate_cli::json::{condition, list};
@@ -14,6 +14,7 @@ use quorate_objects::k8s_openapi::api::core::v1::PersistentVolume;
 use quorate_objects::storage::node_affinity;
 use quorate_objects::volume_identity::{Identity, data_node};
 
+use super::data::Choices;
 use super::earlier::Earlier;
 use super::host::{Content, Host};
 use super::probe::reported;
@@ -38,10 +39,7 @@ pub struct Facts<'a> {
     pub host: &'a Host,
     pub earlier: &'a Earlier,
     pub workloads: &'a [Workload],
-    /// `--data-node`, by service.
-    pub stated: &'a BTreeMap<String, String>,
-    /// Whether Docker Compose's volumes are adopted.
-    pub adopt: bool,
+    pub choices: &'a Choices<'a>,
 }
 
 /// Where a group's data is, and what has to be done for its pods to find it.
@@ -82,6 +80,7 @@ struct Search<'a, 'f> {
 /// # Errors
 /// What is wrong and what to do, in one or more lines.
 pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, LocateError> {
+    let Choices { stated, no_adopt, .. } = facts.choices;
     let mut search = Search {
         facts,
         group,
@@ -90,7 +89,7 @@ pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, 
         prefers_host: false,
         found: Location::default(),
     };
-    for (service, node) in facts.stated.iter().filter(|(one, _)| group.services.contains(*one)) {
+    for (service, node) in stated.iter().filter(|(one, _)| group.services.contains(*one)) {
         search.stated = Some(node);
         search.clue(node, format!("--data-node puts {service} on node {node}"));
     }
@@ -100,7 +99,7 @@ pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, 
     for directory in group.directories.keys() {
         search.directory(directory)?;
     }
-    for volume in group.volumes.iter().filter(|one| facts.adopt && !facts.has_placed(&one.claim)) {
+    for volume in group.volumes.iter().filter(|one| !no_adopt && !facts.has_placed(&one.claim)) {
         if !search.is_reserved(&volume.claim)? {
             search.docker_volume(volume)?;
         }
@@ -268,7 +267,7 @@ impl<'a> Search<'a, '_> {
     /// Looks for the anonymous volume that Docker Compose would pass on from its container.
     fn container_volume(&mut self, volume: &AnonymousVolume) -> Result<(), LocateError> {
         let (host, claim) = (self.facts.host, volume.claim.clone());
-        if !self.facts.adopt || self.is_reserved(&claim)? {
+        if self.facts.choices.no_adopt || self.is_reserved(&claim)? {
             return Ok(());
         }
         let key = (volume.service.clone(), volume.target.clone());
@@ -344,15 +343,10 @@ impl<'a> Search<'a, '_> {
             return Err(LocateError::Superseded { what, namespace, claim });
         }
         let nodes = holders.iter().map(|node| node.name.clone()).collect();
-        self.clues.push(Clue {
-            nodes,
-            text: format!("{what} is on node {names} (--no-adopt ignores it)"),
-        });
-        self.found.adoptions.push(Adoption {
-            claim: claim.clone(),
-            volume: name.clone(),
-            from: None,
-        });
+        let text = format!("{what} is on node {names} (--no-adopt ignores it)");
+        self.clues.push(Clue { nodes, text });
+        let (claim, volume) = (claim.clone(), name.clone());
+        self.found.adoptions.push(Adoption { claim, volume, from: None });
         Ok(())
     }
 
@@ -361,11 +355,8 @@ impl<'a> Search<'a, '_> {
         let workloads = self.workloads();
         let is_allowed = |node: &&Object| workloads.iter().all(|one| admits(one, node));
         let Some(first) = self.clues.first() else {
-            if let Some(directory) = self.unpinned_directory() {
-                return Err(LocateError::Unpinned {
-                    directory: directory.to_owned(),
-                    flag: self.flag(),
-                });
+            if let Some(directory) = self.unpinned_directory().map(Path::to_owned) {
+                return Err(LocateError::Unpinned { directory, flag: self.flag() });
             }
             let here = self.facts.host.nodes.iter().filter(|_| self.prefers_host);
             let allowed = here.filter_map(|name| self.facts.node(name)).filter(is_allowed);
@@ -390,12 +381,8 @@ impl<'a> Search<'a, '_> {
         if let Some(workload) =
             workloads.iter().find(|one| allowed.is_empty() && !admits(one, node))
         {
-            return Err(LocateError::NodeExcluded {
-                service: workload.service.clone(),
-                node: node.name.clone(),
-                clues,
-                flag,
-            });
+            let (service, node) = (workload.service.clone(), node.name.clone());
+            return Err(LocateError::NodeExcluded { service, node, clues, flag });
         }
         Ok(self.pick(allowed))
     }

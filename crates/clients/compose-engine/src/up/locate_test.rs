@@ -11,6 +11,7 @@ const SHARED: &str = "services:
 volumes: {v: {}}";
 
 /// A cluster of n1, which is a manager, and n2.
+#[derive(Default)]
 struct World {
     claims: Vec<Object>,
     pods: Vec<Object>,
@@ -18,8 +19,7 @@ struct World {
     nodes: Vec<Object>,
     host: Host,
     earlier: Earlier,
-    stated: BTreeMap<String, String>,
-    adopt: bool,
+    choices: Choices<'static>,
 }
 
 impl World {
@@ -27,16 +27,8 @@ impl World {
         let node = |name, labels: Value| {
             stored(&json!({"kind": "Node", "metadata": {"name": name, "labels": labels}}))
         };
-        Self {
-            claims: Vec::new(),
-            pods: Vec::new(),
-            existing: Vec::new(),
-            nodes: vec![node("n1", json!({CONTROL_PLANE_LABEL: ""})), node("n2", json!({}))],
-            host: Host::default(),
-            earlier: Earlier::default(),
-            stated: BTreeMap::new(),
-            adopt: true,
-        }
+        let nodes = vec![node("n1", json!({CONTROL_PLANE_LABEL: ""})), node("n2", json!({}))];
+        Self { nodes, ..Self::default() }
     }
 
     fn pin(&mut self, path: &str, node: &str) {
@@ -46,7 +38,7 @@ impl World {
     }
 
     fn writer(&mut self, service: &str, node: &str) {
-        let (_, application) = project(SHARED, &[]);
+        let (_, application) = project(SHARED);
         let workload = application.workloads.iter().find(|one| one.service == service).unwrap();
         let mut pod = workload.object["spec"]["template"].clone();
         pod["kind"] = json!("Pod");
@@ -56,20 +48,10 @@ impl World {
 
     /// The node, the adopted volumes and the number of overruled pins.
     fn locate(&self, file: &str) -> Result<(Option<String>, Vec<String>, usize), LocateError> {
-        let (_, application) = project(file, &[]);
-        let Self { claims, pods, existing, nodes, host, earlier, stated, adopt } = self;
-        let workloads = &application.workloads;
-        let facts = Facts {
-            claims,
-            pods,
-            existing,
-            nodes: Some(nodes),
-            host,
-            earlier,
-            workloads,
-            stated,
-            adopt: *adopt,
-        };
+        let (_, application) = project(file);
+        let Self { claims, pods, existing, nodes, host, earlier, choices } = self;
+        let (nodes, workloads) = (Some(nodes.as_slice()), &application.workloads);
+        let facts = Facts { claims, pods, existing, nodes, host, earlier, workloads, choices };
         let found = locate(&application.data[0], &facts)?;
         let adopted = found.adoptions.into_iter().map(|one| one.volume).collect();
         Ok((found.node, adopted, found.overruled.len()))
@@ -107,7 +89,7 @@ fn an_existing_project_stays_where_it_runs_unless_that_is_ambiguous() {
     world.assert_on("n2");
     world.writer("backup", "n1");
     world.assert_stops(SHARED, "backup writes to /app/data on node n1");
-    world.stated.insert("db".into(), "n1".into());
+    world.choices.stated.insert("db".into(), "n1".into());
     world.assert_on("n1");
 }
 
@@ -142,7 +124,7 @@ fn a_pin_yields_only_to_the_flag() {
     world.assert_stops(on_manager, "excludes node n2");
     world.nodes.pop();
     world.assert_stops(SHARED, "node n2, which is not in the cluster");
-    world.stated.insert("db".into(), "n1".into());
+    world.choices.stated.insert("db".into(), "n1".into());
     assert_eq!(world.locate(on_manager).unwrap(), (Some("n1".into()), Vec::new(), 1));
 }
 
@@ -158,11 +140,11 @@ fn a_volume_of_docker_compose_is_adopted_only_on_a_node_and_when_unused() {
     world.assert_stops(SHARED, "container on node n2 still uses");
     world.host.nodes.insert("n1".into());
     world.assert_stops(SHARED, "the nodes n1, n2 each have");
-    world.stated.insert("db".into(), "n1".into());
+    world.choices.stated.insert("db".into(), "n1".into());
     world.assert_on("n1");
     world.host.volume_users.insert("app_v".into(), "app-db-1".into());
     world.assert_stops(SHARED, "container app-db-1 still uses the Docker volume app_v");
-    world.adopt = false;
+    world.choices.no_adopt = true;
     assert!(world.locate(SHARED).unwrap().1.is_empty());
     world.host.path_users.insert("/app/data".into(), "app-db-1".into());
     world.assert_stops(SHARED, "still uses /app/data");
@@ -170,7 +152,7 @@ fn a_volume_of_docker_compose_is_adopted_only_on_a_node_and_when_unused() {
 
 #[test]
 fn a_moved_pin_and_another_project_directory_are_warned_of() {
-    let (_, application) = project(SHARED, &[]);
+    let (_, application) = project(SHARED);
     let warn = |claims: &[Object], found: &Location<'_>| {
         surprises(&application.data[0], found, &application.data, claims).join("\n")
     };
@@ -193,7 +175,7 @@ fn a_restored_pin_does_not_move_before_it_is_installed() {
     let mut volume = serde_json::from_value(json!({"metadata": {"name": "pv"}})).unwrap();
     Identity { mark: Some("m".into()), ..Identity::default() }.store(&mut volume);
     world.earlier.volumes.push(volume);
-    world.stated.insert("db".into(), "n2".into());
+    world.choices.stated.insert("db".into(), "n2".into());
     let found = world.locate("services: {db: {image: i, volumes: ['/srv/db:/d']}}");
     assert!(matches!(found, Err(LocateError::NotInstalled { .. })), "{found:?}");
 }

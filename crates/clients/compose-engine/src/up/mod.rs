@@ -44,7 +44,6 @@ pub use self::plan::{Plan, Request};
 pub use self::probe::{CONCURRENT_PROBES, Prober};
 use super::deployed::{Deployed, VOLUME};
 use super::project::ProjectArgs;
-use crate::error::FlagError;
 use crate::releases::{self, commit, preview};
 
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -144,7 +143,6 @@ impl Up {
             timeout: self.timeout.get(),
             prints_warnings: true,
             prints_objects: goal == Goal::Applied,
-            dry_run,
         };
         if !dry_run {
             deployed.delete_probes(request.timeout.max(DEFAULT_WAIT_TIMEOUT)).await?;
@@ -218,9 +216,9 @@ async fn print_changes(deployed: &Deployed, spec: &Spec, has_namespace: bool) ->
     Ok(())
 }
 
-fn parse_data_node(text: &str) -> Result<(String, String), FlagError> {
+fn parse_data_node(text: &str) -> Result<(String, String), &'static str> {
     let pair =
         text.split_once('=').filter(|(service, node)| !service.is_empty() && !node.is_empty());
-    let (service, node) = pair.ok_or(FlagError::DataNode)?;
+    let (service, node) = pair.ok_or("expected SERVICE=NODE")?;
     Ok((service.to_owned(), node.to_owned()))
 }

@@ -42,7 +42,6 @@ pub struct Request<'a> {
     pub prints_warnings: bool,
     /// Whether to print a line for each object, as `apply` does.
     pub prints_objects: bool,
-    pub dry_run: bool,
 }
 
 /// A project whose namespace and images are ready.
@@ -62,7 +61,7 @@ impl<'a> Plan<'a> {
         deployed: &'a Deployed,
         request: &Request<'_>,
     ) -> Result<Self> {
-        let (services, dry_run) = (request.services, request.dry_run);
+        let (services, dry_run) = (request.services, request.choices.dry_run);
         let plain = args.translate(context, project, &TranslateOptions::default())?;
         let (existing, state) = (deployed.list(&KINDS).await?, State::read(deployed).await?);
         let (mut options, limits) = options_for(&plain, &existing, &state);

@@ -272,7 +272,7 @@ mod tests {
         let file = "services:
   a: {image: i, volumes: ['./d:/d']}
   b: {image: i, volumes: ['./d:/d'], deploy: {placement: {constraints: [node.labels.disk==ssd]}}}";
-        let application = project(file, &[]).1;
+        let application = project(file).1;
         let mut pod = placed_pod(&application, &application.data[0], &[]).unwrap();
         assert!(pod["spec"].to_string().contains("ssd"), "{pod}");
         let seed = Seed { path: Path::new("/app/d"), pin: "p", archive: vec![0; PART_BYTES + 1] };

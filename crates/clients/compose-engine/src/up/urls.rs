@@ -35,11 +35,8 @@ pub async fn print(deployed: &Deployed, workloads: &[&Workload]) -> Result<()> {
                 let more = urls.split_off(MAX_URLS_PER_PORT).len();
                 urls.push(format!("(and {more} more)"));
             }
-            rows.push(vec![
-                workload.service.clone(),
-                format!("{target}/{protocol}"),
-                urls.join("  "),
-            ]);
+            let port = format!("{target}/{protocol}");
+            rows.push(vec![workload.service.clone(), port, urls.join("  ")]);
         }
     }
     if rows.len() > 1 {
