@@ -165,16 +165,14 @@ fn parse_autopilot(text: &str) -> Result<Duration, String> {
 pub(crate) fn check_api_address(args: &MasterArgs) -> Result<(), api_address::Unusable> {
     let Some(address) = args.api_address else { return Ok(()) };
     if args.listen.ip() == address {
-        return Err(api_address::Unusable {
-            address,
-            reason: "is this master's own address".to_owned(),
-        });
+        let reason = "is this master's own address".to_owned();
+        return Err(api_address::Unusable { address, reason });
     }
     api_address::check(address, args.pod_cidr, args.service_cidr)
 }
 
 pub(crate) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Gate>) -> Options {
-    let members = args.initial_masters.iter().cloned().map(InitialMember::from);
+    let members = args.initial_masters.iter().cloned().map(InitialMember::from).collect();
     Options {
         request_timeout: STORE_TIMEOUT,
         heartbeat: Duration::from_millis(args.heartbeat_ms),
@@ -190,13 +188,7 @@ pub(crate) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<
             minutes => AutoCompaction::Age(Duration::from_secs(minutes * 60)),
         },
         tls,
-        ..Options::new(
-            &args.data_dir,
-            &args.cluster_id,
-            &args.name,
-            args.peer_listen,
-            members.collect(),
-        )
+        ..Options::new(&args.data_dir, &args.cluster_id, &args.name, args.peer_listen, members)
     }
 }
 
@@ -315,10 +307,8 @@ mod tests {
         let first = parse("--node-grace-seconds 40 --default-unreachable-toleration-seconds 300");
         let joined = parse(&common_options(&first).join(" "));
         let options = leader_options(&joined, Explainer::default(), None);
-        assert_eq!(
-            (options.node_grace.as_secs(), options.default_unreachable_seconds),
-            (40, Some(300))
-        );
+        assert_eq!(options.node_grace.as_secs(), 40);
+        assert_eq!(options.default_unreachable_seconds, Some(300));
         assert!(!common_options(&parse("")).join(" ").contains("seconds"));
     }
 }

@@ -78,10 +78,10 @@ mod tests {
 
     #[test]
     fn only_the_first_start_may_found() {
-        let dir = std::env::temp_dir().join(format!("quorate-founding-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
         let installation = Installation { founding_permit: dir.join("permit"), managed: false };
-        let start = |id, join| Founding::examine(installation.clone(), Some(&dir), id, join);
+        let start = |id, join| Founding::examine(installation.clone(), Some(dir), id, join);
 
         assert!(!start("by-init", true).may_found);
         std::fs::write(&installation.founding_permit, "").unwrap();
@@ -93,6 +93,5 @@ mod tests {
         start("by/list", false).complete();
         assert!(!start("by/list", false).may_found);
         assert!(start("another", false).may_found);
-        std::fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -67,17 +67,11 @@ pub struct NotLeading;
 ///
 /// A new leader cannot know the remaining TTLs, so it resets every lease to its full TTL. A key may
 /// therefore outlive its TTL, but never expires early.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Lessor {
     leases: Mutex<Leases>,
     /// Wakes waiting tasks when leases or leadership change.
     changed: watch::Sender<()>,
-}
-
-impl Default for Lessor {
-    fn default() -> Self {
-        Self { leases: Mutex::default(), changed: watch::Sender::new(()) }
-    }
 }
 
 #[derive(Debug, Default)]

@@ -84,16 +84,12 @@ impl View for MemoryView<'_> {
         }
         let upper = end.map_or(Bound::Unbounded, Bound::Excluded);
         let mut entries = self.0[space as usize].range::<[u8], _>((Bound::Included(start), upper));
-        loop {
-            let entry = match direction {
-                Direction::Forward => entries.next(),
-                Direction::Backward => entries.next_back(),
-            };
-            let Some((key, value)) = entry else { return Ok(()) };
-            if visit(key, value).is_break() {
-                return Ok(());
-            }
-        }
+        let mut next = || match direction {
+            Direction::Forward => entries.next(),
+            Direction::Backward => entries.next_back(),
+        };
+        while next().is_some_and(|(key, value)| visit(key, value).is_continue()) {}
+        Ok(())
     }
 }
 
@@ -152,11 +148,8 @@ impl MemoryStore {
     pub fn set_term(&self, term: Term) {
         #[expect(clippy::expect_used, reason = "a blank entry in memory cannot fail")]
         self.apply(term, None).expect("a blank entry");
-        self.leadership.send_replace(Leadership {
-            term,
-            leader: Some(member()),
-            ready: Some(term),
-        });
+        let (leader, ready) = (Some(member()), Some(term));
+        self.leadership.send_replace(Leadership { term, leader, ready });
         self.machine.lessor().lead(Some(term));
     }
 
@@ -389,11 +382,8 @@ impl Store for MemoryStore {
     }
 
     fn write_metrics(&self, scrape: &mut metrics::Scrape) {
-        scrape.gauge(
-            metrics::WATCHERS,
-            "Number of active watchers.",
-            self.machine.hub().watchers(),
-        );
+        let watchers = self.machine.hub().watchers();
+        scrape.gauge(metrics::WATCHERS, "Number of active watchers.", watchers);
     }
 
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>> {

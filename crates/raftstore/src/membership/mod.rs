@@ -25,10 +25,10 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
 
 use crate::peer::Peers;
-use crate::raft::Raft;
 use crate::raft::codec::{member_info_from, member_info_to};
 use crate::raft::leadership::member;
 use crate::raft::types::{MemberInfo, MemberNode, TypeConfig};
+use crate::raft::{Raft, latest_membership};
 use crate::write::forward::LocalProposer;
 use probe::query_states;
 use voters::ChooseSuccessor;
@@ -340,12 +340,10 @@ impl Members {
         let deadline = Instant::now() + self.peers.timers.scale(REACHABLE_TIMEOUT);
         loop {
             let states = query_states(&self.peers, self.id, &asked).await;
-            let there = states
-                .iter()
-                .filter(|state| {
-                    state.admitted && !(state.ends || state.corrupt) && state.doubt.is_none()
-                })
-                .count();
+            let is_fit = |it: &&pb::StateReply| {
+                it.admitted && !(it.ends || it.corrupt) && it.doubt.is_none()
+            };
+            let there = states.iter().filter(is_fit).count();
             let answering = there + usize::from(ids.contains(&self.id) && !*self.ends.borrow());
             // Retry, since a connection may need to be re-established.
             if answering > ids.len() / 2 || Instant::now() >= deadline {
@@ -366,7 +364,7 @@ impl Members {
     /// consensus. Until then, commits also need a majority of the old voters.
     pub(crate) async fn finish_change(&self) {
         let _changing = self.changing.lock().await;
-        let stored = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let stored = latest_membership(&self.raft);
         if stored.membership().get_joint_config().len() < 2 {
             return;
         }

@@ -87,11 +87,7 @@ impl RaftStore {
     }
 
     fn check_leads(&self, term: Term) -> Result<(), AdminError> {
-        if self.leadership.borrow().ready == Some(term) {
-            Ok(())
-        } else {
-            Err(AdminError::NotLeader)
-        }
+        (self.leadership.borrow().ready == Some(term)).then_some(()).ok_or(AdminError::NotLeader)
     }
 
     /// Only the first call has an effect.

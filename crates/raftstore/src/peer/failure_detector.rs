@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use quorate_net_util::Backoff;
-use quorate_net_util::ProbeResult;
+use openraft::type_config::alias::WatchReceiverOf;
+use quorate_net_util::{Backoff, ProbeResult};
 use quorate_proto::peer as pb;
 use quorate_store::MemberId;
 use tokio_util::sync::CancellationToken;
@@ -27,8 +27,8 @@ use tokio_util::sync::CancellationToken;
 use super::suspicion::SuspicionTimeout;
 use super::{Peer, Peers, beacon};
 use crate::raft::read_state::read_state;
-use crate::raft::types::{Membership, StoredMembership, TypeConfig, Vote};
-use crate::raft::{Raft, codec, running_clock};
+use crate::raft::types::{Membership, ServerMetrics, TypeConfig, Vote};
+use crate::raft::{Raft, codec, latest_membership, running_clock};
 use crate::reads::quorum::is_quorum;
 use crate::recovery::repair::vote_guard::VoteGuard;
 use crate::state::State;
@@ -95,12 +95,8 @@ impl FailureDetector {
         }
     }
 
-    fn members(&self) -> Arc<StoredMembership> {
-        Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
-    }
-
     fn peer(&self, id: MemberId) -> Option<Arc<Peer>> {
-        self.peers.get(id, self.members().membership().get_node(&id)?).ok()
+        self.peers.get(id, latest_membership(&self.raft).membership().get_node(&id)?).ok()
     }
 
     /// Waits until the leader has failed, and then campaigns.
@@ -205,13 +201,14 @@ impl FailureDetector {
     async fn suspect(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         leader.suspected_term.store(vote.leader_id.term, Relaxed);
         let others = self.ask_followers(leader.id).await;
-        quorum_suspects(self.members().membership(), self.id, vote, &others).then_some(others)
+        let stored = latest_membership(&self.raft);
+        quorum_suspects(stored.membership(), self.id, vote, &others).then_some(others)
     }
 
     /// Queries the state of all voters except this member and the leader, omitting those that time
     /// out.
     async fn ask_followers(&self, leader: MemberId) -> Followers {
-        let stored = self.members();
+        let stored = latest_membership(&self.raft);
         let members = stored.membership();
         let others = members.voter_ids().filter(|id| *id != self.id && *id != leader);
         let others: Vec<_> = others.filter_map(|id| Some((id, members.get_node(&id)?))).collect();
@@ -237,13 +234,8 @@ impl FailureDetector {
                 }
             }
             let led = new_leader_elected(&mut metrics, before, Some(gone));
-            if tokio::time::timeout(
-                self.peers.timers.scale(ELECTION_ROUND_TIMEOUT) * (1 << round),
-                led,
-            )
-            .await
-            .is_ok()
-            {
+            let limit = self.peers.timers.scale(ELECTION_ROUND_TIMEOUT) * (1 << round);
+            if tokio::time::timeout(limit, led).await.is_ok() {
                 return;
             }
             vote = metrics.borrow_watched().vote;
@@ -270,10 +262,7 @@ impl FailureDetector {
 /// Waits until there is a leader, with a vote or ID different from `vote` and `leader`. Returns
 /// false if Raft has stopped.
 async fn new_leader_elected(
-    metrics: &mut openraft::type_config::alias::WatchReceiverOf<
-        TypeConfig,
-        openraft::metrics::RaftServerMetrics<TypeConfig>,
-    >,
+    metrics: &mut WatchReceiverOf<TypeConfig, ServerMetrics>,
     vote: Vote,
     leader: Option<MemberId>,
 ) -> bool {

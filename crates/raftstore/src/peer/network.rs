@@ -129,6 +129,10 @@ fn rpc_error(status: &Status) -> RpcError {
     RPCError::Network(NetworkError::from_string(status))
 }
 
+fn stream_closed() -> RpcError {
+    rpc_error(&Status::unavailable("the append stream was closed"))
+}
+
 fn malformed(error: Malformed) -> RpcError {
     RPCError::Network(NetworkError::from_string(error))
 }
@@ -240,9 +244,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
                     self.outstanding -= 1;
                     return Some(match reply {
                         Ok(Ok(Some(reply))) => codec::append_reply_from(reply).map_err(malformed),
-                        Ok(Ok(None)) => {
-                            Err(rpc_error(&Status::unavailable("the append stream was closed")))
-                        }
+                        Ok(Ok(None)) => Err(stream_closed()),
                         Ok(Err(status)) => Err(rpc_error(&status)),
                         Err(_) => Err(self.network.timeout(RPCTypes::AppendEntries, self.limit)),
                     });
@@ -254,8 +256,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
                     };
                     let request = codec::append_request_to(request);
                     if stream.requests.send(request).await.is_err() {
-                        let status = Status::unavailable("the append stream was closed");
-                        return Some(Err(rpc_error(&status)));
+                        return Some(Err(stream_closed()));
                     }
                     self.outstanding += 1;
                 }
@@ -274,10 +275,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let input = futures::stream::once(std::future::ready(request));
         let mut replies = self.stream_append(input, option).await?;
-        replies
-            .next()
-            .await
-            .unwrap_or_else(|| Err(rpc_error(&Status::unavailable("the append stream was closed"))))
+        replies.next().await.unwrap_or_else(|| Err(stream_closed()))
     }
 
     fn stream_append<'s, S>(
@@ -336,10 +334,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let mut request = codec::vote_request_to(&request);
         request.leadership_transfer |=
             request.vote.is_some_and(|vote| self.peers.ignores_lease(vote.term));
-        let reply = self
-            .call(RPCTypes::Vote, &option, |mut client| async move { client.vote(request).await })
-            .await?;
-        codec::vote_reply_from(reply).map_err(malformed)
+        let vote = |mut client: Client| async move { client.vote(request).await };
+        codec::vote_reply_from(self.call(RPCTypes::Vote, &option, vote).await?).map_err(malformed)
     }
 
     async fn pre_vote(
@@ -349,12 +345,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         self.guard.check(request.last_log_id).map_err(|status| rpc_error(&status))?;
         let request = codec::vote_request_to(&request);
-        let reply =
-            self.call(RPCTypes::Vote, &option, |mut client| async move {
-                client.pre_vote(request).await
-            })
-            .await?;
-        codec::vote_reply_from(reply).map_err(malformed)
+        let pre_vote = |mut client: Client| async move { client.pre_vote(request).await };
+        codec::vote_reply_from(self.call(RPCTypes::Vote, &option, pre_vote).await?)
+            .map_err(malformed)
     }
 
     async fn full_snapshot(
@@ -391,11 +384,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
             to: *request.to_node_id(),
             last: expected_last.map(codec::log_id_to),
         };
-        let reply = self
-            .call(RPCTypes::TransferLeader, &option, |mut client| async move {
-                client.transfer_leader(message).await
-            })
-            .await?;
+        let transfer = |mut client: Client| async move { client.transfer_leader(message).await };
+        let reply = self.call(RPCTypes::TransferLeader, &option, transfer).await?;
         if reply.refusal.is_empty() {
             return Ok(Ok(()));
         }

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
-use openraft::raft::VoteRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use quorate_proto::peer as pb;
-use quorate_proto::peer::peer_server::{Peer, PeerServer as Service};
+use quorate_proto::peer::peer_server::{Peer, PeerServer};
 use quorate_store::{Leadership, NEWEST_VERSION, StateHash};
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
@@ -70,39 +70,39 @@ pub(crate) struct Handlers {
     pub cancel: CancellationToken,
 }
 
-pub(crate) struct PeerServer;
-
-impl PeerServer {
-    /// Serves until `handlers.cancel` fires.
-    pub(crate) async fn run(handlers: Handlers, socket: quorate_host::Listener) -> io::Result<()> {
-        let (peers, cancel) = (Arc::clone(&handlers.members.peers), handlers.cancel.clone());
-        let service = Service::new(handlers)
-            .max_decoding_message_size(usize::MAX)
-            .max_encoding_message_size(usize::MAX);
-        let incoming = listener::incoming(socket, peers.tls.clone(), BeaconSender::start()?);
-        tonic::transport::Server::builder()
-            // h2 makes one system call per frame, and an entry can be up to 256 KiB.
-            .max_frame_size(256 << 10)
-            .initial_stream_window_size(4 << 20)
-            .initial_connection_window_size(8 << 20)
-            .http2_keepalive_interval(Some(peers.timers.scale(super::KEEPALIVE_INTERVAL)))
-            .http2_keepalive_timeout(Some(peers.timers.scale(super::KEEPALIVE_TIMEOUT)))
-            .add_service(InterceptedService::new(service, move |request: Request<()>| {
-                if let Some(gate) = &peers.tls {
-                    listener::check_master(gate, &request)?;
-                }
-                peers.credentials.check(&request)?;
-                peers.callers.record(&request);
-                Ok(request)
-            }))
-            .serve_with_incoming_shutdown(incoming, cancel.cancelled_owned())
-            .await
-            .map_err(io::Error::other)
-    }
+/// Serves until `handlers.cancel` fires.
+pub(crate) async fn serve(handlers: Handlers, socket: quorate_host::Listener) -> io::Result<()> {
+    let (peers, cancel) = (Arc::clone(&handlers.members.peers), handlers.cancel.clone());
+    let service = PeerServer::new(handlers)
+        .max_decoding_message_size(usize::MAX)
+        .max_encoding_message_size(usize::MAX);
+    let incoming = listener::incoming(socket, peers.tls.clone(), BeaconSender::start()?);
+    tonic::transport::Server::builder()
+        // h2 makes one system call per frame, and an entry can be up to 256 KiB.
+        .max_frame_size(256 << 10)
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(8 << 20)
+        .http2_keepalive_interval(Some(peers.timers.scale(super::KEEPALIVE_INTERVAL)))
+        .http2_keepalive_timeout(Some(peers.timers.scale(super::KEEPALIVE_TIMEOUT)))
+        .add_service(InterceptedService::new(service, move |request: Request<()>| {
+            if let Some(gate) = &peers.tls {
+                listener::check_master(gate, &request)?;
+            }
+            peers.credentials.check(&request)?;
+            peers.callers.record(&request);
+            Ok(request)
+        }))
+        .serve_with_incoming_shutdown(incoming, cancel.cancelled_owned())
+        .await
+        .map_err(io::Error::other)
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft has stopped: {error}"))
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Status {
+    Status::internal(format!("cannot read the state: {error}"))
 }
 
 #[tonic::async_trait]
@@ -120,29 +120,12 @@ impl Peer for Handlers {
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.admitted()?;
         let requests = request.into_inner().scan(self.clone(), |this, request| {
-            std::future::ready(match request {
-                Ok(request) => match codec::append_request_from(request) {
-                    Ok(request) => {
-                        let ids = request.entries.iter().map(|entry| entry.log_id);
-                        let checked =
-                            this.check_leader(request.vote, ids.chain(request.prev_log_id));
-                        checked.is_ok().then_some(request)
-                    }
-                    Err(error) => {
-                        tracing::error!(%error, "rejected a malformed AppendEntries request");
-                        None
-                    }
-                },
-                Err(status) => {
-                    tracing::debug!(%status, "append stream closed");
-                    None
-                }
-            })
+            let request =
+                request.inspect_err(|status| tracing::debug!(%status, "append stream closed"));
+            std::future::ready(request.ok().and_then(|request| this.append_request(request)))
         });
-        let replies = self.raft.stream_append(requests).map(|result| match result {
-            Ok(result) => Ok(codec::append_reply_to(result)),
-            Err(error) => Err(stopped(error)),
-        });
+        let replies = self.raft.stream_append(requests);
+        let replies = replies.map(|result| result.map(codec::append_reply_to).map_err(stopped));
         Ok(self.while_running(replies))
     }
 
@@ -295,8 +278,7 @@ impl Peer for Handlers {
         })
         .await
         .map_err(stopped)?;
-        let broken = |error| Status::internal(format!("cannot read the state: {error}"));
-        let instances = self.state.machine.instances().map_err(broken)?.into_iter();
+        let instances = self.state.machine.instances().map_err(unreadable)?.into_iter();
         let (applied, StateHash { revision, content }) = self.state.position();
         let (vote, last, doubt) = match &self.quarantine {
             Some(found) => (found.log.vote.unwrap_or(vote), found.last(), found.log.doubt),
@@ -336,11 +318,7 @@ impl Peer for Handlers {
         if self.state.corrupt.load(Relaxed) {
             return Err(Status::failed_precondition("this member's data is corrupt too"));
         }
-        let snapshot = self
-            .state
-            .image()
-            .await
-            .map_err(|error| Status::internal(format!("cannot read the state: {error}")))?;
+        let snapshot = self.state.image().await.map_err(unreadable)?;
         let chunks = ReceiverStream::new(snapshot.chunks).map(|chunk| match chunk {
             Ok(data) => Ok(pb::ImageChunk { data }),
             Err(error) => Err(Status::internal(error.to_string())),
@@ -373,6 +351,21 @@ impl Handlers {
         answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
     ) -> Response<BoxStream<T>> {
         Response::new(Box::pin(answers.take_until(self.cancel.clone().cancelled_owned())))
+    }
+
+    /// `None` ends the stream.
+    fn append_request(
+        &self,
+        request: pb::AppendRequest,
+    ) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let request = codec::append_request_from(request)
+            .inspect_err(
+                |error| tracing::error!(%error, "rejected a malformed AppendEntries request"),
+            )
+            .ok()?;
+        let ids = request.entries.iter().map(|entry| entry.log_id).chain(request.prev_log_id);
+        self.check_leader(request.vote, ids).ok()?;
+        Some(request)
     }
 
     async fn vote_request(

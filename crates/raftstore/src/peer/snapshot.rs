@@ -20,7 +20,7 @@ use super::{Peer, Peers};
 use crate::fatal::Fatal;
 use crate::raft::codec;
 use crate::raft::types::{TypeConfig, Vote};
-use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_meta};
+use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_header, snapshot_meta};
 
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -95,13 +95,8 @@ pub(super) async fn send(
     match &sent {
         Ok(_) => tracing::info!(member, bytes, wire_bytes, seconds, "snapshot transfer finished"),
         Err(status) => {
-            tracing::warn!(
-                member,
-                bytes,
-                seconds,
-                error = status.message(),
-                "failed to send a snapshot"
-            );
+            let error = status.message();
+            tracing::warn!(member, bytes, seconds, error, "failed to send a snapshot");
         }
     }
     sent.map(tonic::Response::into_inner)
@@ -116,11 +111,8 @@ fn read(
 ) -> std::io::Result<()> {
     let send =
         |part| quorate_host::blocking_send(chunks, pb::SnapshotChunk { part: Some(part) }).is_ok();
-    let header = pb::SnapshotHeader {
-        vote: Some(codec::vote_to(&vote)),
-        last: snapshot.meta.last_log_id.map(codec::log_id_to),
-        membership: Some(codec::stored_membership_to(&snapshot.meta.last_membership)),
-    };
+    let vote = Some(codec::vote_to(&vote));
+    let header = pb::SnapshotHeader { vote, ..snapshot_header(&snapshot.meta) };
     if !send(Part::Header(header)) {
         return Ok(());
     }

@@ -18,3 +18,8 @@ use types::{StoredMembership, TypeConfig};
 
 /// The handle of this member's Raft node.
 pub(crate) type Raft = openraft::Raft<TypeConfig, ReplicatedState>;
+
+/// The newest membership in this member's log, which may not be committed yet.
+pub(crate) fn latest_membership(raft: &Raft) -> Arc<StoredMembership> {
+    Arc::clone(&raft.server_metrics().borrow_watched().membership_config)
+}

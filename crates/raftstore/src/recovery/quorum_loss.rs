@@ -141,10 +141,8 @@ async fn last_membership(storage: &mut Storage) -> io::Result<Membership> {
 async fn listens(member: &MemberInfo) -> bool {
     let url = member.peer_url.parse::<Uri>().unwrap_or_default();
     let Some(address) = url.authority() else { return false };
-    matches!(
-        tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address.as_str())).await,
-        Ok(Ok(_))
-    )
+    let connect = TcpStream::connect(address.as_str());
+    matches!(tokio::time::timeout(PROBE_TIMEOUT, connect).await, Ok(Ok(_)))
 }
 
 fn corrupt(name: &str, damage: impl std::fmt::Display) -> RaftStoreError {

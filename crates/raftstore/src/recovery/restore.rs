@@ -7,7 +7,6 @@ use std::io::{self, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 
-use openraft::impls::leader_id_std::LeaderId;
 use openraft::storage::RaftLogStorage as _;
 use prost::Message as _;
 use quorate_proto::peer as pb;
@@ -70,11 +69,10 @@ pub async fn restore(
     // Restore under a temporary name, so that a failure does not block the next attempt.
     let new = data_dir.join("state.new");
     remove(&new)?;
-    let filled = fill(image, &new, Some(StoredMembership::new(Some(applied), membership)));
-    if filled.is_err() {
+    if let Err(error) = fill(image, &new, Some(StoredMembership::new(Some(applied), membership))) {
         remove(&new)?;
+        return Err(error);
     }
-    filled?;
     std::fs::rename(&new, data_dir.join("state")).map_err(|error| {
         RaftStoreError::io("cannot rename the restored state in", data_dir, error)
     })?;
@@ -183,8 +181,7 @@ pub(crate) async fn begin_log_after(
     id: MemberId,
     state: LogId,
 ) -> io::Result<()> {
-    let leader_id = LeaderId { term: state.leader_id.term, voted_for: id };
-    log.save_vote(&Vote { leader_id, committed: false }).await?;
+    log.save_vote(&Vote::new(state.leader_id.term, id)).await?;
     log.purge(state).await
 }
 

@@ -26,9 +26,7 @@ use crate::fatal::Fatal;
 
 pub(super) type Db = DBWithThreadMode<MultiThreaded>;
 pub(super) type Family<'a> = Arc<BoundColumnFamily<'a>>;
-
-/// In the order of [`slot`].
-const SPACES: [Keyspace; Keyspace::COUNT] = Keyspace::ALL;
+type Families<'a> = [Family<'a>; Keyspace::COUNT];
 
 /// Key in the default family: the name of the live generation.
 const LIVE_GENERATION_KEY: &[u8] = b"live-generation";
@@ -41,7 +39,7 @@ const REWRITE_DELAY: &str = "3600";
 /// and locks and queues scan the same range repeatedly, even inside `apply`.
 const TOMBSTONE_COMPACTION_TRIGGER: usize = 2048;
 
-/// Receives a snapshot's records as (keyspace, key, value), ordered by [`SPACES`] and then by key.
+/// Receives a snapshot's records as (keyspace, key, value), ordered by keyspace and then by key.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Keyspace, &[u8], &[u8]) -> io::Result<()>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,16 +74,6 @@ impl Generation {
 /// A keyspace's index in arrays of column families.
 fn slot(space: Keyspace) -> usize {
     space as usize
-}
-
-/// A keyspace's wire encoding in a snapshot stream.
-pub(crate) fn space_number(space: Keyspace) -> u8 {
-    // Cannot fail: the slot is at most 5.
-    u8::try_from(slot(space)).unwrap_or(u8::MAX)
-}
-
-pub(crate) fn space_from_number(number: u8) -> Option<Keyspace> {
-    SPACES.get(usize::from(number)).copied()
 }
 
 pub(crate) struct RocksBackend {
@@ -139,7 +127,7 @@ impl RocksBackend {
 
     /// Finds the live generation and drops what is left of the other one.
     fn recover(&self) -> Result<(), BackendError> {
-        let live = live_generation(&self.db)?.unwrap_or(Generation::A);
+        let live = live_generation(&self.db)?;
         *self.live.write() = live;
         files::remove(&installing(self.db.path())).map_err(BackendError::new)?;
         self.ready_generation(live)?;
@@ -156,7 +144,7 @@ impl RocksBackend {
         // History is written in key order, so its files move to the last level unchanged. By
         // default RocksDB would rewrite each right away, only to drop its sequence numbers. (The
         // `rocksdb` crate has no setters for these options.)
-        let families = self.families(generation)?;
+        let families = families(&self.db, generation)?;
         let delay = [("bottommost_file_compaction_delay", REWRITE_DELAY)];
         self.db.set_options_cf(&families[slot(Keyspace::History)], &delay).map_err(failed)?;
         // In a memtable a deleted key counts twice (its put and its tombstone), and the flushed
@@ -175,13 +163,6 @@ impl RocksBackend {
         Ok(())
     }
 
-    fn families(
-        &self,
-        generation: Generation,
-    ) -> Result<[Family<'_>; Keyspace::COUNT], BackendError> {
-        families(&self.db, generation)
-    }
-
     /// Replaces all content with the records from `source`. `check` sees the new content before it
     /// becomes visible; if it fails, the old content stays.
     pub(crate) fn install(
@@ -196,8 +177,7 @@ impl RocksBackend {
         self.fill(new, source)?;
         crate::failpoint::pass("install-after-fill");
         check(&self.view_of(new)?)?;
-        crate::failpoint::hit("state-install-before-flip")
-            .map_err(|error| BackendError::new(error.to_string()))?;
+        crate::failpoint::hit("state-install-before-flip").map_err(BackendError::new)?;
         let mut live = self.live.write();
         // Bypass the WAL, so that the manifest alone orders the switch after the new files.
         let mut unlogged = WriteOptions::default();
@@ -206,8 +186,7 @@ impl RocksBackend {
         self.db.flush().map_err(failed)?;
         *live = new;
         drop(live);
-        crate::failpoint::hit("state-install-after-flip")
-            .map_err(|error| BackendError::new(error.to_string()))?;
+        crate::failpoint::hit("state-install-after-flip").map_err(BackendError::new)?;
         self.drop_generation(old)
     }
 
@@ -216,7 +195,7 @@ impl RocksBackend {
         generation: Generation,
         source: impl FnOnce(Sink<'_>) -> io::Result<()>,
     ) -> Result<(), BackendError> {
-        let families = self.families(generation)?;
+        let families = families(&self.db, generation)?;
         let options = generation.families().map(|name| family_options(name, &self.cache));
         let mut tables =
             SstLoader::new(&options, installing(self.db.path())).map_err(BackendError::new)?;
@@ -226,7 +205,7 @@ impl RocksBackend {
     }
 
     /// Flushes all column families atomically, so that the state on disk is always consistent.
-    fn flush_families(&self, families: &[Family<'_>; Keyspace::COUNT]) -> Result<(), BackendError> {
+    fn flush_families(&self, families: &Families<'_>) -> Result<(), BackendError> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let families: Vec<&Family<'_>> = families.iter().collect();
@@ -236,15 +215,12 @@ impl RocksBackend {
     /// Makes everything applied so far durable.
     pub(crate) fn flush(&self) -> Result<(), BackendError> {
         let live = self.live.read();
-        self.flush_families(&self.families(*live)?)
+        self.flush_families(&families(&self.db, *live)?)
     }
 
     fn view_of(&self, generation: Generation) -> Result<RocksView<'_>, BackendError> {
-        Ok(RocksView {
-            families: self.families(generation)?,
-            snapshot: self.db.snapshot(),
-            fatal: Some(&self.fatal),
-        })
+        let families = families(&self.db, generation)?;
+        Ok(RocksView { families, snapshot: self.db.snapshot(), fatal: Some(&self.fatal) })
     }
 
     /// Size of the SST files and memtables, in bytes.
@@ -260,14 +236,14 @@ impl RocksBackend {
     /// Sums a RocksDB property over the live column families. Unavailable values count as 0.
     fn sum(&self, property: &str) -> u64 {
         let live = self.live.read();
-        let Ok(families) = self.families(*live) else { return 0 };
+        let Ok(families) = families(&self.db, *live) else { return 0 };
         let values = families.iter().map(|f| self.db.property_int_value_cf(f, property));
         values.filter_map(|value| value.ok().flatten()).sum()
     }
 
     /// Rewrites all files to drop deleted data.
     pub(crate) fn compact_files(&self) -> Result<(), BackendError> {
-        let families = self.families(*self.live.read())?;
+        let families = families(&self.db, *self.live.read())?;
         self.flush_families(&families)?;
         let options = rocks::full_compaction();
         for family in &families {
@@ -312,8 +288,7 @@ impl Checkpoint {
         let options = rocks::read_only_options();
         let names = Db::list_cf(&options, path).map_err(failed)?;
         let db = Db::open_cf_for_read_only(&options, path, names, false).map_err(failed)?;
-        let live = live_generation(&db)?.unwrap_or(Generation::A);
-        Ok(Self { db, live })
+        Ok(Self { live: live_generation(&db)?, db })
     }
 
     pub(super) fn is_empty(&self) -> Result<bool, BackendError> {
@@ -321,11 +296,8 @@ impl Checkpoint {
     }
 
     pub(crate) fn view(&self) -> Result<RocksView<'_>, BackendError> {
-        Ok(RocksView {
-            families: families(&self.db, self.live)?,
-            snapshot: self.db.snapshot(),
-            fatal: None,
-        })
+        let families = families(&self.db, self.live)?;
+        Ok(RocksView { families, snapshot: self.db.snapshot(), fatal: None })
     }
 
     /// Passes every record to `sink`, until it returns `Break`.
@@ -334,7 +306,7 @@ impl Checkpoint {
         mut sink: impl FnMut(Keyspace, &[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), BackendError> {
         let view = self.view()?;
-        for space in SPACES {
+        for space in Keyspace::ALL {
             let mut stopped = false;
             view.scan(space, &[], None, Direction::Forward, &mut |key, value| {
                 let flow = sink(space, key, value);
@@ -380,11 +352,10 @@ fn family_options(name: &str, cache: &Cache) -> rocksdb::Options {
     options
 }
 
-fn live_generation(db: &Db) -> Result<Option<Generation>, BackendError> {
+fn live_generation(db: &Db) -> Result<Generation, BackendError> {
     match db.get(LIVE_GENERATION_KEY).map_err(failed)?.as_deref() {
-        None => Ok(None),
-        Some(b"a") => Ok(Some(Generation::A)),
-        Some(b"b") => Ok(Some(Generation::B)),
+        None | Some(b"a") => Ok(Generation::A),
+        Some(b"b") => Ok(Generation::B),
         Some(other) => Err(BackendError::new(format!("unknown generation {other:?}"))),
     }
 }
@@ -393,10 +364,7 @@ fn family<'d>(db: &'d Db, name: &str) -> Result<Family<'d>, BackendError> {
     db.cf_handle(name).ok_or_else(|| BackendError::new(format!("no column family {name}")))
 }
 
-fn families(
-    db: &Db,
-    generation: Generation,
-) -> Result<[Family<'_>; Keyspace::COUNT], BackendError> {
+fn families(db: &Db, generation: Generation) -> Result<Families<'_>, BackendError> {
     let [latest, history, index, meta, requests, leases] =
         generation.families().map(|name| family(db, name));
     Ok([latest?, history?, index?, meta?, requests?, leases?])
@@ -404,7 +372,7 @@ fn families(
 
 /// A consistent read view, which stays valid across a snapshot installation.
 pub(crate) struct RocksView<'a> {
-    families: [Family<'a>; Keyspace::COUNT],
+    families: Families<'a>,
     snapshot: SnapshotWithThreadMode<'a, Db>,
     /// `None` for a checkpoint.
     fatal: Option<&'a Fatal>,
@@ -419,10 +387,8 @@ fn read_failed(fatal: Option<&Fatal>, error: rocksdb::Error) -> BackendError {
 
 impl View for RocksView<'_> {
     fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
-        let value = self
-            .snapshot
-            .get_pinned_cf(&self.families[slot(space)], key)
-            .map_err(|error| read_failed(self.fatal, error))?;
+        let value = self.snapshot.get_pinned_cf(&self.families[slot(space)], key);
+        let value = value.map_err(|error| read_failed(self.fatal, error))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -474,10 +440,8 @@ impl Backend for RocksBackend {
 
     fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let family = family(&self.db, self.live.read().families()[slot(space)])?;
-        let value = self
-            .db
-            .get_pinned_cf_opt(&family, key, &self.present)
-            .map_err(|error| read_failed(Some(&self.fatal), error))?;
+        let value = self.db.get_pinned_cf_opt(&family, key, &self.present);
+        let value = value.map_err(|error| read_failed(Some(&self.fatal), error))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -485,7 +449,7 @@ impl Backend for RocksBackend {
     /// crash are replayed from the Raft log.
     fn commit(&self, batch: Batch) -> Result<(), BackendError> {
         let live = self.live.read();
-        let families = self.families(*live)?;
+        let families = families(&self.db, *live)?;
         let size = |(_, key, value): &Write| 16 + key.len() + value.as_ref().map_or(0, Bytes::len);
         let mut write = WriteBatch::with_capacity_bytes(batch.ops.iter().map(size).sum());
         for (space, key, value) in batch.ops {

@@ -7,16 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::peer as pb;
-use quorate_store::{Keyspace, View};
+use quorate_store::{Keyspace, View, Write};
 
 use crate::raft::codec;
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership};
 
 pub(crate) const APPLIED: &[u8] = b"raft/applied";
 pub(crate) const MEMBERSHIP: &[u8] = b"raft/membership";
-
-/// One backend write, in the form that `StateMachine::apply` takes.
-type Change = (Keyspace, Bytes, Option<Bytes>);
 
 /// The last applied log ID and the last applied membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +39,7 @@ impl StateMeta {
     }
 
     /// The metadata writes to commit atomically with a batch of entries.
-    pub(crate) fn changes(&self, membership_changed: bool) -> Vec<Change> {
+    pub(crate) fn changes(&self, membership_changed: bool) -> Vec<Write> {
         let mut changes = Vec::with_capacity(2);
         if let Some(applied) = self.applied {
             let bytes = codec::log_id_to(applied).encode_to_vec();

@@ -18,6 +18,7 @@ use futures::{FutureExt as _, Stream, StreamExt as _};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
+use quorate_host::blocking_io;
 use quorate_store::{
     Backend as _, BackendError, CommandResult, StateHash, StateMachine, StoreError,
 };
@@ -33,7 +34,9 @@ use applier::Applier;
 use apply_batch::{ApplyBatch, payload_bytes};
 pub(crate) use backend::{RocksBackend, Sink};
 pub(crate) use meta::{APPLIED, MEMBERSHIP, StateMeta};
-pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
+pub(crate) use snapshot::{
+    Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_header, snapshot_meta,
+};
 pub(crate) use verify::{Depth, verify_snapshots, verify_state};
 
 /// Maximum number of entries applied in one batch.
@@ -245,10 +248,7 @@ impl State {
 
     fn install(&self, meta: &SnapshotMeta, snapshot: &SnapshotData) -> io::Result<()> {
         let begin = Instant::now();
-        let swap = || {
-            let installed = snapshot.install(&self.backend, meta);
-            installed.map_err(|error| BackendError::new(error.to_string()))
-        };
+        let swap = || snapshot.install(&self.backend, meta).map_err(BackendError::new);
         self.machine.replace(swap).map_err(io::Error::other)?;
         self.metrics.snapshot_install.observe(begin.elapsed());
         self.publish(StateMeta::load(&self.backend.view())?);
@@ -311,13 +311,6 @@ fn trace_fences(
 #[derive(Clone)]
 pub(crate) struct ReplicatedState(pub Arc<State>);
 
-/// Runs `work` on tokio's blocking pool.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    quorate_host::spawn_blocking(work).await.map_err(io::Error::other)?
-}
-
 impl RaftStateMachine<TypeConfig> for ReplicatedState {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;
@@ -357,17 +350,14 @@ impl RaftStateMachine<TypeConfig> for ReplicatedState {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         let (state, meta) = (Arc::clone(&self.0), meta.clone());
-        blocking(move || state.install(&meta, &snapshot))
+        blocking_io(move || state.install(&meta, &snapshot))
             .await
             .map_err(|error| self.0.fatal("failed to install a snapshot", error))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(self
-            .0
-            .snapshots
-            .current()
-            .map(|(meta, dir)| Snapshot { meta, snapshot: SnapshotData::Checkpoint(dir) }))
+        let current = self.0.snapshots.current();
+        Ok(current.map(|(meta, dir)| Snapshot { meta, snapshot: SnapshotData::Checkpoint(dir) }))
     }
 }
 
@@ -382,7 +372,7 @@ impl RaftSnapshotBuilder<TypeConfig> for ReplicatedState {
             state.metrics.snapshot_build.observe(begin.elapsed());
             Ok(built)
         };
-        let (meta, dir) = blocking(build)
+        let (meta, dir) = blocking_io(build)
             .await
             .map_err(|error| self.0.fatal("failed to build a snapshot", error))?;
         Ok(Snapshot { meta, snapshot: SnapshotData::Checkpoint(dir) })

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_fs_util::replace_file;
 use quorate_proto::peer as pb;
-use quorate_store::Keyspace;
+use quorate_store::{BackendError, Keyspace};
 
-use super::backend::{Checkpoint, RocksBackend, Sink, space_from_number, space_number};
+use super::backend::{Checkpoint, RocksBackend, Sink};
 use super::meta::StateMeta;
 use crate::disk::files::{self, PRIVATE_FILE, private_directory};
 use crate::error::RaftStoreError;
@@ -92,10 +92,9 @@ impl Snapshots {
                 remove(&path);
                 continue;
             };
-            let found =
-                Arc::new(CheckpointDir { path, meta: found, superseded: AtomicBool::new(false) });
+            let found = Arc::new(CheckpointDir { path, meta: found, superseded: false.into() });
             if newest.as_ref().is_none_or(|n| n.meta.last_log_id < found.meta.last_log_id) {
-                newest = supersede(newest, found);
+                supersede(&mut newest, found);
             } else {
                 found.superseded.store(true, Ordering::Relaxed);
             }
@@ -157,13 +156,12 @@ impl Snapshots {
             StateMeta::load(&checkpoint.view().map_err(io::Error::other)?)?
         };
         let meta = state.snapshot_meta();
-        let header = pb::SnapshotHeader {
-            vote: None,
-            last: meta.last_log_id.map(codec::log_id_to),
-            membership: Some(codec::stored_membership_to(&meta.last_membership)),
-        };
         failpoint::pass("snapshot-before-meta");
-        replace_file(&building.join(META_FILE), &header.encode_to_vec(), PRIVATE_FILE)?;
+        replace_file(
+            &building.join(META_FILE),
+            &snapshot_header(&meta).encode_to_vec(),
+            PRIVATE_FILE,
+        )?;
         let (term, index) = meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
         let mut current = self.current.lock();
         if let Some(present) = current.as_ref()
@@ -177,24 +175,16 @@ impl Snapshots {
         std::fs::rename(&building, &path)?;
         failpoint::pass("snapshot-after-rename");
         File::open(&self.directory)?.sync_all()?;
-        let built = Arc::new(CheckpointDir {
-            path,
-            meta: meta.clone(),
-            superseded: AtomicBool::new(false),
-        });
-        *current = supersede(current.take(), Arc::clone(&built));
+        let built = Arc::new(CheckpointDir { path, meta: meta.clone(), superseded: false.into() });
+        supersede(&mut current, Arc::clone(&built));
         Ok((meta, built))
     }
 }
 
-fn supersede(
-    old: Option<Arc<CheckpointDir>>,
-    new: Arc<CheckpointDir>,
-) -> Option<Arc<CheckpointDir>> {
-    if let Some(old) = old {
+fn supersede(current: &mut Option<Arc<CheckpointDir>>, new: Arc<CheckpointDir>) {
+    if let Some(old) = current.replace(new) {
         old.superseded.store(true, Ordering::Relaxed);
     }
-    Some(new)
 }
 
 pub(super) fn read_meta(path: &Path) -> Option<SnapshotMeta> {
@@ -204,6 +194,11 @@ pub(super) fn read_meta(path: &Path) -> Option<SnapshotMeta> {
     }
     let bytes = std::fs::read(path.join(META_FILE)).ok()?;
     snapshot_meta(pb::SnapshotHeader::decode(bytes.as_slice()).ok()?).ok()
+}
+
+pub(crate) fn snapshot_header(meta: &SnapshotMeta) -> pb::SnapshotHeader {
+    let membership = Some(codec::stored_membership_to(&meta.last_membership));
+    pb::SnapshotHeader { vote: None, last: meta.last_log_id.map(codec::log_id_to), membership }
 }
 
 pub(crate) fn snapshot_meta(header: pb::SnapshotHeader) -> Result<SnapshotMeta, codec::Malformed> {
@@ -244,14 +239,14 @@ impl SnapshotData {
         // A shortened manifest opens as an older state, which would be fatal for the receiver.
         let found = checkpoint.view().ok().map(|view| StateMeta::load(&view)).transpose()?;
         if found.is_none_or(|found| found.snapshot_meta() != dir.meta) {
-            return Err(io::Error::other(quorate_store::BackendError::new("corrupt snapshot")));
+            return Err(io::Error::other(BackendError::new("corrupt snapshot")));
         }
         let mut digest = Digest::new();
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let mut open = true;
         checkpoint
             .read(|space, key, value| {
-                encode_record(&mut chunk, space_number(space), key, value);
+                encode_record(&mut chunk, space as u8, key, value);
                 digest.records += 1;
                 if chunk.len() >= CHUNK_BYTES {
                     digest.update(&chunk);
@@ -270,14 +265,13 @@ impl SnapshotData {
     /// Replaces the backend's content with this snapshot. Blocks the calling thread.
     pub(crate) fn install(&self, backend: &RocksBackend, meta: &SnapshotMeta) -> io::Result<()> {
         let check = |view: &super::backend::RocksView<'_>| {
-            let found = StateMeta::load(view)
-                .map_err(|error| quorate_store::BackendError::new(error.to_string()))?;
+            let found = StateMeta::load(view).map_err(BackendError::new)?;
             if found.applied != meta.last_log_id {
                 let reason = format!(
                     "the snapshot holds the state at {:?}, not at {:?}",
                     found.applied, meta.last_log_id
                 );
-                return Err(quorate_store::BackendError::new(reason));
+                return Err(BackendError::new(reason));
             }
             Ok(())
         };
@@ -342,8 +336,8 @@ impl<R: io::Read> RecordReader<R> {
         }
         self.0.read_exact(&mut header[1..])?;
         let [space, k0, k1, k2, k3, v0, v1, v2, v3] = header;
-        let space = space_from_number(space)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "unknown key space"))?;
+        let unknown = || io::Error::new(io::ErrorKind::InvalidData, "unknown key space");
+        let space = *Keyspace::ALL.get(usize::from(space)).ok_or_else(unknown)?;
         let key = self.bytes(u32::from_le_bytes([k0, k1, k2, k3]))?;
         let value = self.bytes(u32::from_le_bytes([v0, v1, v2, v3]))?;
         [&header[..], &key, &value].into_iter().for_each(|bytes| self.1.update(bytes));

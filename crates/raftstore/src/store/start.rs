@@ -30,7 +30,7 @@ use crate::options::{Options, PeerListen, initial_nodes};
 use crate::peer::failure_detector::FailureDetector;
 use crate::peer::heartbeat::{HeartbeatTask, QuorumCheck};
 use crate::peer::query::QueryHandler;
-use crate::peer::server::{Handlers, PeerServer};
+use crate::peer::server::{self, Handlers};
 use crate::peer::suspicion::SuspicionTimeout;
 use crate::raft::leadership::LeadershipTask;
 use crate::raft::running_clock;
@@ -60,10 +60,8 @@ impl RaftStore {
         let alone = options.initial_members.len() == 1;
         let log = data_dir.join("log");
         if alone && options.cluster_exists() && !log.exists() && !extent_path(&log).exists() {
-            return Err(RaftStoreError::AlreadyBootstrapped {
-                name: options.name,
-                path: options.data_dir,
-            });
+            let (name, path) = (options.name, options.data_dir);
+            return Err(RaftStoreError::AlreadyBootstrapped { name, path });
         }
         std::fs::create_dir_all(data_dir)
             .map_err(|error| RaftStoreError::io("cannot create", data_dir, error))?;
@@ -85,12 +83,8 @@ impl RaftStore {
         store.spawn_shutdown(cancel);
         let this = || Arc::clone(&store);
         if let Some(findings) = findings {
-            store.spawn_while_running(quarantine::run(
-                this(),
-                findings,
-                surveyor,
-                options.max_repairs,
-            ));
+            let repair = quarantine::run(this(), findings, surveyor, options.max_repairs);
+            store.spawn_while_running(repair);
             return Ok(store);
         }
         store.spawn_while_running(cluster_version::record(this()));
@@ -208,7 +202,7 @@ impl RaftStore {
         // A failure of the peer server is fatal, since it cuts this master off.
         let fatal = self.fatal.clone();
         self.tasks.spawn(async move {
-            if let Err(error) = PeerServer::run(handlers, listener).await {
+            if let Err(error) = server::serve(handlers, listener).await {
                 fatal.signal(format!("the peer gRPC server failed: {error}"));
             }
         });
@@ -235,12 +229,8 @@ impl RaftStore {
             quorum_timeout: election * 4,
         };
         self.tasks.spawn(leadership.run(self.cancel.clone()));
-        let leases = leases::expire(
-            Arc::clone(&self.leases.lessor),
-            Arc::clone(&self.proposer),
-            self.request_timeout,
-        );
-        self.spawn_while_running(leases);
+        let (lessor, proposer) = (Arc::clone(&self.leases.lessor), Arc::clone(&self.proposer));
+        self.spawn_while_running(leases::expire(lessor, proposer, self.request_timeout));
         let duties =
             LeaderMaintenance { store: Arc::clone(self), compaction: options.auto_compaction };
         self.spawn_while_running(duties.run());
@@ -282,13 +272,7 @@ impl RaftStore {
     }
 
     fn spawn_while_running(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let cancel = self.cancel.clone();
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = cancel.cancelled() => {}
-                () = task => {}
-            }
-        });
+        self.tasks.spawn(self.cancel.clone().run_until_cancelled_owned(task));
     }
 
     /// Spawns a task that signals a fatal error if RaftCore exits unexpectedly.

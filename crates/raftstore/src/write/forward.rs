@@ -308,9 +308,8 @@ impl LeaderForwarder {
     }
 
     async fn call(&self, group: Vec<PendingForward>) {
-        let mut answered = Vec::with_capacity(group.len());
         let leader = Arc::clone(&group[0].leader);
-        forward_to(self, &leader, group, &mut answered).await;
+        let answered = forward_to(self, &leader, group).await;
         let applied = answered.iter().filter_map(|(_, outcome)| Some(outcome.as_ref().ok()?.1));
         let applied = applied.max().filter(|applied| self.state.next_index() <= *applied);
         let Some(applied) = applied else { return answer(answered) };
@@ -339,14 +338,13 @@ async fn forward_to(
     forwarder: &LeaderForwarder,
     leader: &Peer,
     group: Vec<PendingForward>,
-    answered: &mut Vec<Answered>,
-) {
+) -> Vec<Answered> {
     let LeaderForwarder { raft, old_leader_grace, grace, .. } = forwarder;
-    let refuse = |group: Vec<PendingForward>, answered: &mut Vec<Answered>| {
-        answered.extend(group.into_iter().map(|waiting| (waiting, Err(ProposeError::NotLeader))));
+    let refuse = |group: Vec<PendingForward>| -> Vec<Answered> {
+        group.into_iter().map(|waiting| (waiting, Err(ProposeError::NotLeader))).collect()
     };
     if replaced(raft, leader.id).now_or_never().is_some() {
-        return refuse(group, answered);
+        return refuse(group);
     }
     let now = Instant::now();
     let deadline = group.iter().map(|waiting| waiting.deadline).max().unwrap_or(now);
@@ -374,22 +372,16 @@ async fn forward_to(
         reply = leader.forward(request) => Ok(reply),
         reason = in_vain => Err(reason),
     };
-    let (mut results, reason) = match reply {
+    let (results, reason) = match reply {
         Ok(Ok(reply)) => (reply.results, "the leader's response is incomplete".into()),
-        Ok(Err(ForwardError::NotTaken)) => return refuse(group, answered),
+        Ok(Err(ForwardError::NotTaken)) => return refuse(group),
         Ok(Err(ForwardError::Broken(why))) => {
             (Vec::new(), format!("lost the connection to the leader: {why}"))
         }
         Err(reason) => (Vec::new(), reason.to_owned()),
     };
-    results.reverse();
-    for waiting in group {
-        let outcome = match results.pop() {
-            Some(result) => decode_outcome(result),
-            None => Err(ProposeError::Unknown(reason.clone())),
-        };
-        answered.push((waiting, outcome));
-    }
+    let missing = std::iter::repeat_with(|| Err(ProposeError::Unknown(reason.clone())));
+    group.into_iter().zip(results.into_iter().map(decode_outcome).chain(missing)).collect()
 }
 
 #[cfg(test)]

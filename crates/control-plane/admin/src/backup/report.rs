@@ -35,10 +35,8 @@ impl Backups {
             self.report_uploads(status);
         } else if let Some(error) = &self.s3.lock().error {
             let cause = format!("{master} could not upload backups if it led: {error}");
-            own::report(
-                status,
-                codes::BACKUP_UPLOAD_FAILING.finding(Subject::master(master), cause),
-            );
+            let finding = codes::BACKUP_UPLOAD_FAILING.finding(Subject::master(master), cause);
+            own::report(status, finding);
         }
     }
 

@@ -1,4 +1,4 @@
-use quorate_pki::{NODE_LIFETIME, Tls};
+use quorate_pki::Tls;
 
 use super::*;
 
@@ -10,14 +10,7 @@ fn directory(dir: &Path, certificates: &[(&str, Profile)]) -> CredentialOptions 
     for (name, profile) in certificates {
         authority.issue(profile).unwrap().save(dir, name).unwrap();
     }
-    CredentialOptions {
-        tls_dir: dir.to_owned(),
-        data_dir: dir.to_owned(),
-        cluster_id: "test".into(),
-        lifetime: NODE_LIFETIME,
-        extra_hosts: Vec::new(),
-        service: None,
-    }
+    CredentialOptions::for_tests(dir)
 }
 
 fn expired(profile: Profile) -> Profile {
@@ -32,24 +25,19 @@ fn read(dir: &Path, name: &str) -> CertificateInfo {
 fn expired_certificates_are_renewed_unless_revoked() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
-    let options = directory(
-        dir,
-        &[
-            (MASTER, expired(Profile::master(&[], None))),
-            ("admin", expired(Profile::admin())),
-            ("node-n1", expired(Profile::node("n1"))),
-            ("node-n2", expired(Profile::node("n2"))),
-        ],
-    );
+    let certificates = [
+        (MASTER, Profile::master(&[], None)),
+        ("admin", Profile::admin()),
+        ("node-n1", Profile::node("n1")),
+        ("node-n2", Profile::node("n2")),
+    ];
+    let options = directory(dir, &certificates.map(|(name, profile)| (name, expired(profile))));
     let before = read(dir, MASTER);
     let mut revocations = Revocations::default();
     revocations.names.insert("system:node:n2".into(), u64::MAX);
     assert!(reconcile(&options, &TrustRecord::default(), &revocations).problems.is_empty());
-    for (name, expired) in
-        [(MASTER, false), ("admin", false), ("node-n1", false), ("node-n2", true)]
-    {
-        assert_eq!(read(dir, name).is_expired(), expired, "{name}");
-    }
+    assert_eq!([MASTER, "admin", "node-n1"].map(|name| read(dir, name).is_expired()), [false; 3]);
+    assert!(read(dir, "node-n2").is_expired());
     let after = read(dir, MASTER);
     assert!(read(dir, "admin").not_after > after.not_after);
     assert_eq!((after.id, after.hosts), (before.id, before.hosts));

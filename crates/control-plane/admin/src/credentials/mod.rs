@@ -56,6 +56,14 @@ pub struct CredentialOptions {
     pub service: Option<IpAddr>,
 }
 
+impl CredentialOptions {
+    fn for_tests(dir: &Path) -> Self {
+        let (tls_dir, data_dir, cluster_id) = (dir.to_owned(), dir.to_owned(), "test".to_owned());
+        let extra_hosts = Vec::new();
+        Self { tls_dir, data_dir, cluster_id, lifetime: NODE_LIFETIME, extra_hosts, service: None }
+    }
+}
+
 /// What a joining master needs to issue its own certificates.
 #[derive(Clone)]
 pub struct MasterSetup {
@@ -124,16 +132,8 @@ impl Credentials {
         files::save_key(dir, CA_KEY, &authority.key())?;
         let master = authority.issue(&Profile::master(&[], None)).map_err(failed)?;
         master.save(dir, MASTER).map_err(failed)?;
-        let options = CredentialOptions {
-            tls_dir: dir.to_owned(),
-            data_dir: dir.to_owned(),
-            cluster_id: "test".to_owned(),
-            lifetime: NODE_LIFETIME,
-            extra_hosts: Vec::new(),
-            service: None,
-        };
         let gate = Gate::new(LiveTls::load(dir, MASTER).map_err(failed)?);
-        Ok(Self::new(store, registry, gate, options))
+        Ok(Self::new(store, registry, gate, CredentialOptions::for_tests(dir)))
     }
 
     /// The CA certificates that this master trusts, in PEM.

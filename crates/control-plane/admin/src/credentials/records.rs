@@ -7,8 +7,8 @@ use bytes::Bytes;
 use quorate_pki::Revocations;
 use quorate_registry::Issuance;
 use quorate_store::{
-    Command, Compare, Consistency, DeleteRangeRequest, Event, EventType, KeyRange, KeyValue, Op,
-    PutRequest, RangeRequest, Revision, Term, TxnRequest,
+    Command, Compare, Consistency, Event, EventType, KeyRange, KeyValue, Op, RangeRequest,
+    Revision, Term, TxnRequest,
 };
 
 use super::Credentials;
@@ -97,8 +97,7 @@ impl Change {
     }
 
     pub fn put(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
-        let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-        self.0.success.push(Op::Put(put).into());
+        self.0.success.extend(TxnRequest::put(key, value).success);
         self
     }
 
@@ -107,7 +106,7 @@ impl Change {
     }
 
     pub fn delete_range(mut self, range: KeyRange) -> Self {
-        self.0.success.push(Op::DeleteRange(DeleteRangeRequest { range, prev_kv: false }).into());
+        self.0.success.extend(TxnRequest::delete(range).success);
         self
     }
 }
@@ -136,8 +135,8 @@ impl Credentials {
     /// Commits changes of distinct keys, skipping those whose conditions do not hold.
     pub(super) async fn commit_each(&self, changes: Vec<Change>, fence: Term) -> Result<()> {
         for chunk in changes.chunks(CHANGES_PER_TXN) {
-            let success = chunk.iter().map(|change| Op::Txn(change.0.clone()).into()).collect();
-            self.commit(Change(TxnRequest { success, ..TxnRequest::default() }), fence).await?;
+            let txn = TxnRequest::unconditional(chunk.iter().map(|it| Op::Txn(it.0.clone())));
+            self.commit(Change(txn), fence).await?;
         }
         Ok(())
     }

@@ -57,20 +57,13 @@ impl Credentials {
             self.registry.watch(Some(KIND), None, Selector::everything(), cache.revision())?;
         let mut must_retry = false;
         for object in cache.list(KIND, None) {
-            if !awaits_signer(&object) {
-                continue;
-            }
-            if let Err(error) = Box::pin(self.answer(object.name(), term)).await {
+            if awaits_signer(&object)
+                && let Err(error) = Box::pin(self.answer(object.name(), term)).await
+            {
                 tracing::warn!(request = object.name(), %error, "failed to sign certificate request");
-                let (kind, message) = (EventType::Warning, error.to_string());
-                let event = EventRecord::about(
-                    &object,
-                    kind,
-                    "SigningDelayed",
-                    message,
-                    "signer",
-                    Some(term),
-                );
+                let (kind, reason, text) =
+                    (EventType::Warning, "SigningDelayed", error.to_string());
+                let event = EventRecord::about(&object, kind, reason, text, "signer", Some(term));
                 self.registry.events().record(event);
                 must_retry = true;
             }

@@ -37,10 +37,7 @@ impl Encryption {
     pub(super) async fn rewrite_values(&self, active: &ActiveKey) -> Result<u64> {
         let mut rewritten = 0;
         for keys in self.protected_keys().await?.chunks(CONCURRENCY) {
-            let mut writes = Vec::new();
-            for key in keys {
-                writes.push(self.rewrite(key, active));
-            }
+            let writes = Vec::from_iter(keys.iter().map(|key| self.rewrite(key, active)));
             rewritten += try_join_all(writes).await?.into_iter().map(u64::from).sum::<u64>();
         }
         Ok(rewritten)
@@ -55,17 +52,15 @@ impl Encryption {
             };
             let plain = self.sealer.open(key, record.value).await?;
             let value = self.sealer.seal(active, key, plain).await?;
-            let (key, lease) = (key.clone(), record.lease);
-            let txn = TxnRequest {
-                compare: vec![
-                    Compare::mod_revision(key.clone(), record.mod_revision),
-                    active.unchanged(),
-                ],
-                success: vec![
-                    Op::Put(PutRequest { key, value, lease, ..PutRequest::default() }).into(),
-                ],
-                failure: Vec::new(),
+            let put = PutRequest {
+                key: key.clone(),
+                value,
+                lease: record.lease,
+                ..PutRequest::default()
             };
+            let compare =
+                vec![Compare::mod_revision(key.clone(), record.mod_revision), active.unchanged()];
+            let txn = TxnRequest { compare, ..TxnRequest::unconditional([Op::Put(put)]) };
             match self.store.txn(txn).await {
                 Ok(response) if response.succeeded => return Ok(true),
                 Ok(_) | Err(StoreError::OutcomeUnknown(_)) => {}

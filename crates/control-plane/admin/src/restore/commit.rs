@@ -133,11 +133,8 @@ impl Restore {
         let no_id = |_| AdminError::Failed("failed to generate a request ID".into());
         SystemRandom::new().fill(&mut id).map_err(no_id)?;
         let request_id = Bytes::copy_from_slice(&id);
-        let command = Command {
-            fence: self.term,
-            request_id,
-            ..Command::from(CommandKind::Restore(request))
-        };
+        let restore = Command::from(CommandKind::Restore(request));
+        let command = Command { fence: self.term, request_id, ..restore };
         let (deadline, mut in_doubt) = (Instant::now() + RESOLVE_TIMEOUT, false);
         loop {
             match self.store.propose(command.clone()).await {
@@ -179,11 +176,7 @@ async fn read_current(store: &dyn Store) -> Result<Current, StoreError> {
     let (revision, incarnation) = (active.revision, store.incarnation());
     let mut current = Current { revision, incarnation, active_key, ..Current::default() };
     let range = KeyRange { key: Bytes::from_static(&[1]), ..KeyRange::all() };
-    let mut request = RangeRequest {
-        revision: active.revision,
-        limit: MIN_PAGE_SIZE,
-        ..RangeRequest::new(range)
-    };
+    let mut request = RangeRequest { revision, limit: MIN_PAGE_SIZE, ..RangeRequest::new(range) };
     loop {
         let page = store.range(request.clone(), Consistency::Serializable).await?;
         let last = page.kvs.last().filter(|_| page.more);

@@ -21,9 +21,11 @@ async fn running_pods_keep_what_the_snapshot_lacks_until_they_are_gone() {
     cluster.put("statefulsets.apps/a/web", object("w")).await;
     let file = cluster.save();
     let needed = ["configmaps/a/conf-2", "secrets/a/key-2", "serviceaccounts/a/web"];
-    for path in needed.into_iter().chain(["configmaps/a/unused"]) {
-        cluster.put(path, owned(object(path), "goes")).await;
-    }
+    cluster
+        .put_all(needed.into_iter().chain(["configmaps/a/unused"]), |path| {
+            owned(object(path), "goes")
+        })
+        .await;
     cluster.put("ants.example.test/a/owner", object("goes")).await;
     put_claim(&cluster, "a/data", "c", "v").await;
     let volumes = json!([
@@ -55,8 +57,7 @@ async fn a_running_pod_keeps_its_recreated_volume_and_service_account() {
     cluster.put("secrets/a/token", token("sa")).await;
     put_claim(&cluster, "a/data", "c", "old").await;
     let file = cluster.save();
-    cluster.delete("persistentvolumes/old").await;
-    cluster.delete("secrets/a/token").await;
+    cluster.delete_all(["persistentvolumes/old", "secrets/a/token"]).await;
     cluster.put("serviceaccounts/a/web", object("sa2")).await;
     put_claim(&cluster, "a/data", "c2", "new").await;
     cluster.put("pods/a/web-0", pod_with("p", "w", json!([mount()]))).await;
@@ -128,9 +129,7 @@ async fn a_later_release_stays_with_what_it_names() {
     let mut release = with_spec("r", json!({"services": [service]}));
     release["metadata"]["namespace"] = "a".into();
     cluster.put("releases.quorate.dev/a/shop", release.clone()).await;
-    for path in ["secrets/a/named", "secrets/a/unused"] {
-        cluster.put(path, object(path)).await;
-    }
+    cluster.put_all(["secrets/a/named", "secrets/a/unused"], object).await;
     cluster.restore(&file).await.unwrap();
     assert_eq!(cluster.get("releases.quorate.dev/a/shop").await, release);
     assert_eq!(cluster.get("secrets/a/named").await, object("secrets/a/named"));

@@ -49,7 +49,7 @@ pub(super) fn keep(draft: &mut Draft<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Cluster, object, put_claim};
+    use super::super::testing::{Cluster, put_claim};
     use super::*;
 
     const PATH: &str = "persistentvolumes/v";
@@ -63,7 +63,6 @@ mod tests {
     #[tokio::test]
     async fn swaps_are_not_rolled_back() {
         let cluster = Cluster::new().await;
-        cluster.put("namespaces/a", object("a")).await;
         put_claim(&cluster, "a/db", "c", "v").await;
         let file = cluster.save();
         put_claim(&cluster, "a/db", "c", "new").await;
@@ -81,7 +80,6 @@ mod tests {
     #[tokio::test]
     async fn identities_are_not_rolled_back() {
         let cluster = Cluster::new().await;
-        cluster.put("namespaces/a", object("a")).await;
         put_claim(&cluster, "a/db", "c", "v").await;
         let node = Some("n1".to_owned());
         set(&cluster, &Identity { node: node.clone(), ..Identity::unused() }).await;

@@ -118,9 +118,7 @@ mod tests {
         cluster.put("deployments.apps/a/web", deployment).await;
         cluster.put(PATH, catalog("a", &[(1, "db:1"), (2, "web:1"), (3, "unused:1")])).await;
         let file = cluster.save();
-        for path in ["deployments.apps/a/web", PATH, "namespaces/a"] {
-            cluster.delete(path).await;
-        }
+        cluster.delete_all(["deployments.apps/a/web", PATH, "namespaces/a"]).await;
         (cluster, file)
     }
 

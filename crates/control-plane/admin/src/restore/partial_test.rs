@@ -8,24 +8,16 @@ use super::super::testing::{
 };
 use super::*;
 
-async fn refusal(cluster: &Cluster, file: &[Bytes], path: &str) -> String {
-    cluster.restore_only(file, objects(&[path])).await.unwrap_err().to_string()
-}
-
 #[tokio::test]
 async fn a_deleted_namespace_comes_back_with_its_volumes_and_nothing_else_changes() {
     let cluster = Cluster::new().await;
     let outside = ["namespaces/ab", "configmaps/ab/x", "clusterroles.rbac.authorization.k8s.io/a"];
-    for path in outside.into_iter().chain(["configmaps/a/x"]) {
-        cluster.put(path, object(path)).await;
-    }
+    cluster.put_all(outside.into_iter().chain(["configmaps/a/x"]), object).await;
     put_claim(&cluster, "a/data", "c", "v").await;
     let file = cluster.save();
     let inside =
         ["namespaces/a", "configmaps/a/x", "persistentvolumeclaims/a/data", "persistentvolumes/v"];
-    for path in outside.into_iter().chain(inside) {
-        cluster.delete(path).await;
-    }
+    cluster.delete_all(outside.into_iter().chain(inside)).await;
     cluster.put("configmaps/a/later", object("later")).await;
     cluster.write("app", "new").await;
     let response = cluster.restore_only(&file, Selection::Namespace("a".into())).await.unwrap();
@@ -47,9 +39,7 @@ async fn an_object_comes_back_with_its_namespace_and_dependents_but_not_its_refe
     cluster.put(paths[1], owned(object("r"), "w")).await;
     cluster.put(paths[2], object("c")).await;
     let file = cluster.save();
-    for path in paths.into_iter().chain(["namespaces/a"]) {
-        cluster.delete(path).await;
-    }
+    cluster.delete_all(paths.into_iter().chain(["namespaces/a"])).await;
     let response = cluster.restore_only(&file, objects(&paths[..1])).await.unwrap();
     assert_eq!(changed(&response), ["deployments.apps", NAMESPACES, "replicasets.apps"]);
     assert_warns(&response, "restore those too", "configmaps a/conf");
@@ -61,8 +51,7 @@ async fn an_object_outlives_its_deleted_owner_and_counts_towards_quotas() {
     cluster.put("ants.example.test/a/one", object("ant")).await;
     cluster.put("secrets/a/key", owned(object("s"), "ant")).await;
     let file = cluster.save();
-    cluster.delete("ants.example.test/a/one").await;
-    cluster.delete("secrets/a/key").await;
+    cluster.delete_all(["ants.example.test/a/one", "secrets/a/key"]).await;
     cluster.put("resourcequotas/a/q", object("q")).await;
     let response = cluster.restore_only(&file, objects(&["secrets/a/key"])).await.unwrap();
     assert_eq!(cluster.get("secrets/a/key").await, object("s"));
@@ -74,9 +63,12 @@ async fn an_object_outlives_its_deleted_owner_and_counts_towards_quotas() {
 async fn what_cannot_be_restored_alone_is_refused_with_the_reason() {
     let cluster = Cluster::new().await;
     let crd = format!("{CRDS}/ants.example.test");
-    for path in [&crd, "ants.example.test/a/one", "deployments.apps/a/web", "configmaps/b/x"] {
-        cluster.put(path, object(path)).await;
-    }
+    cluster
+        .put_all(
+            [&crd, "ants.example.test/a/one", "deployments.apps/a/web", "configmaps/b/x"],
+            object,
+        )
+        .await;
     cluster.put("replicasets.apps/a/web-1", owned(object("r"), "deployments.apps/a/web")).await;
     cluster.put("pods/a/web-1-x", owned(object("p"), "r")).await;
     put_claim(&cluster, "a/data", "c", "v").await;
@@ -94,7 +86,7 @@ async fn what_cannot_be_restored_alone_is_refused_with_the_reason() {
         ("configmaps/b/x", "namespaces b is being deleted"),
         ("persistentvolumeclaims/a/data", "now bound to persistentvolumeclaims b/theirs"),
     ] {
-        let error = refusal(&cluster, &file, path).await;
+        let error = cluster.restore_only(&file, objects(&[path])).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
     let error = cluster.restore_only(&file, Selection::Namespace("typo".into())).await.unwrap_err();

@@ -79,9 +79,8 @@ async fn access_rules_roll_back_with_a_warning() {
     let cluster = Cluster::new().await;
     let file = cluster.save();
     for n in 0..9 {
-        cluster
-            .put(&format!("networkpolicies.networking.k8s.io/a/{n}"), testing::object("1"))
-            .await;
+        let path = format!("networkpolicies.networking.k8s.io/a/{n}");
+        cluster.put(&path, testing::object("1")).await;
     }
     assert_warns(&cluster.restore(&file).await.unwrap(), "restrict access", "networkpolicies a/8");
 }

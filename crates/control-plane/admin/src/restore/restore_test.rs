@@ -2,7 +2,7 @@ use quorate_encryption::{ACTIVE_KEY, sealed_with};
 use quorate_store::{CommandKind, KeyRange, RegisterRequest, Store as _, WatchRequest};
 use serde_json::{Value, json};
 
-use super::testing::{Cluster, object, pod};
+use super::testing::{Cluster, changed, object, pod};
 use super::*;
 
 #[tokio::test]
@@ -11,22 +11,17 @@ async fn objects_roll_back_and_machines_and_credentials_do_not() {
     let binding = "clusterrolebindings.rbac.authorization.k8s.io/revoked";
     let token = "secrets/kube-system/bootstrap-token-abcdef";
     cluster.put(binding, json!({"metadata": {"labels": {"quorate.dev/user": "eve"}}})).await;
-    for path in ["configmaps/a/deleted", token] {
-        cluster.put(path, object("1")).await;
-    }
+    cluster.put_all(["configmaps/a/deleted", token], |_| object("1")).await;
     cluster.write("app", "old").await;
     let file = cluster.save();
-    for path in ["configmaps/a/deleted", token, binding, "nodes/n1"] {
-        cluster.delete(path).await;
-    }
-    for path in ["namespaces/b", "configmaps/b/kube-root-ca.crt", "nodes/n2"] {
-        cluster.put(path, object("2")).await;
-    }
+    cluster.delete_all(["configmaps/a/deleted", token, binding, "nodes/n1"]).await;
+    cluster
+        .put_all(["namespaces/b", "configmaps/b/kube-root-ca.crt", "nodes/n2"], |_| object("2"))
+        .await;
     cluster.write("app", "new").await;
 
     let response = cluster.restore(&file).await.unwrap();
-    let changed: Vec<_> = response.resources.iter().map(|one| one.resource.as_str()).collect();
-    assert_eq!(changed, ["configmaps", "etcd keys", "namespaces"]);
+    assert_eq!(changed(&response), ["configmaps", "etcd keys", "namespaces"]);
     assert!(response.warnings[0].ends_with(": revoked"), "{:?}", response.warnings);
     assert_eq!(cluster.read("app").await.unwrap(), "old");
     assert_eq!(cluster.get("configmaps/a/deleted").await, object("1"));
@@ -53,8 +48,7 @@ async fn pods_follow_their_containers() {
     ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
     cluster.put("pods/a/ending", ending).await;
     cluster.put("pods/a/new", pod("new", true)).await;
-    cluster.delete("pods/a/lost").await;
-    cluster.delete("pods/a/bare").await;
+    cluster.delete_all(["pods/a/lost", "pods/a/bare"]).await;
 
     cluster.restore(&file).await.unwrap();
     assert_eq!(cluster.get("pods/a/same").await, expected);
@@ -112,13 +106,9 @@ async fn a_crd_outlives_its_objects_in_the_events_of_the_one_revision() {
     let cluster = Cluster::new().await;
     let crd = "customresourcedefinitions.apiextensions.k8s.io/ants.example.test";
     let paths = ["ants.example.test/a/one", crd];
-    for path in paths {
-        cluster.put(path, object("old")).await;
-    }
+    cluster.put_all(paths, |_| object("old")).await;
     let file = cluster.save();
-    for path in paths {
-        cluster.put(path, object("new")).await;
-    }
+    cluster.put_all(paths, |_| object("new")).await;
     let request = WatchRequest { range: KeyRange::prefix("/registry/"), ..WatchRequest::default() };
     let mut watcher = cluster.store.watch(request).unwrap();
     let revision = cluster.restore(&file).await.unwrap().revision;
@@ -200,10 +190,8 @@ async fn a_snapshot_of_another_cluster_is_named_as_such() {
     assert_eq!(ours.restore(&own).await.unwrap().other_cluster, Some(false));
 
     // A cluster that was rebuilt from a snapshot differs only in its incarnation.
-    ours.store
-        .propose(CommandKind::Register(RegisterRequest::incarnation(7)).into())
-        .await
-        .unwrap();
+    let register = CommandKind::Register(RegisterRequest::incarnation(7));
+    ours.store.propose(register.into()).await.unwrap();
     let snapshot = ours.prepare(&ours.save(), Selection::Cluster).await.unwrap().snapshot;
     for (incarnation, other) in [(7, false), (8, true)] {
         let values = snapshot.values.clone();

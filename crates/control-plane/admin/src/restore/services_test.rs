@@ -25,18 +25,18 @@ async fn endpoints_stay_as_the_running_pods_have_them() {
     for uid in [Some("s"), Some("recreated"), None] {
         let cluster = Cluster::new().await;
         cluster.put("services/a/web", with_spec("s", json!({"version": 1}))).await;
-        for path in [SLICE, "endpoints/a/web"] {
-            cluster.put(path, owned(with_spec(path, "stale".into()), "s")).await;
-        }
+        cluster
+            .put_all([SLICE, "endpoints/a/web"], |path| owned(with_spec(path, "stale".into()), "s"))
+            .await;
         let file = cluster.save();
-        for path in [SLICE, "endpoints/a/web", "services/a/web"] {
-            cluster.delete(path).await;
-        }
+        cluster.delete_all([SLICE, "endpoints/a/web", "services/a/web"]).await;
         if let Some(uid) = uid {
             cluster.put("services/a/web", with_spec(uid, json!({"version": 2}))).await;
-            for path in [SLICE, "endpoints/a/web"] {
-                cluster.put(path, owned(with_spec(path, "live".into()), uid)).await;
-            }
+            cluster
+                .put_all([SLICE, "endpoints/a/web"], |path| {
+                    owned(with_spec(path, "live".into()), uid)
+                })
+                .await;
         }
         assert_eq!(changed(&cluster.restore(&file).await.unwrap()), [SERVICES]);
         assert_eq!(cluster.get("services/a/web").await["metadata"]["uid"], uid.unwrap_or("s"));
@@ -95,8 +95,5 @@ async fn a_floating_address_stays_with_the_service_that_has_it_now() {
     cluster.put("services/b/other", balanced("o")).await;
     let response = cluster.restore_only(&file, objects(&["services/a/web"])).await.unwrap();
     assert_warns(&response, "another load balancer address", "a/web");
-    assert_eq!(
-        cluster.get("services/a/web").await["status"]["loadBalancer"]["ingress"],
-        Value::Null
-    );
+    assert!(cluster.get("services/a/web").await["status"]["loadBalancer"]["ingress"].is_null());
 }

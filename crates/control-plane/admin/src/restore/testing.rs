@@ -34,6 +34,22 @@ impl Cluster {
         self.write(format!("/registry/{path}"), object.to_string()).await;
     }
 
+    pub async fn put_all(
+        &self,
+        paths: impl IntoIterator<Item = &str>,
+        object: impl Fn(&str) -> Value,
+    ) {
+        for path in paths {
+            self.put(path, object(path)).await;
+        }
+    }
+
+    pub async fn delete_all(&self, paths: impl IntoIterator<Item = &str>) {
+        for path in paths {
+            self.delete(path).await;
+        }
+    }
+
     pub async fn get(&self, path: &str) -> Value {
         merge::parse(&self.read(format!("/registry/{path}")).await.unwrap_or_default())
     }

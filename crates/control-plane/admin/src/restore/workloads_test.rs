@@ -81,8 +81,7 @@ async fn a_cron_job_repeats_no_run_and_its_running_job_goes_on() {
         cluster.put("cronjobs.batch/a/c", cron_job("c", 1)).await;
         cluster.put("jobs.batch/a/c-1", owned(object("j1"), "c")).await;
         let file = cluster.save();
-        cluster.delete("jobs.batch/a/c-1").await;
-        cluster.delete("cronjobs.batch/a/c").await;
+        cluster.delete_all(["jobs.batch/a/c-1", "cronjobs.batch/a/c"]).await;
         if let Some(uid) = uid {
             cluster.put("cronjobs.batch/a/c", cron_job(uid, 2)).await;
             cluster.put("jobs.batch/a/c-2", owned(object("j2"), uid)).await;

@@ -195,10 +195,8 @@ impl Ledger {
             identity(&entry.finding) == identity(finding) && now - entry.began < FLAPPING_SECONDS
         });
         let is_flapping = earlier.count() >= 2;
-        self.insert(Entry {
-            is_flapping,
-            ..Entry::new(Category::Finding, finding.clone(), now, None)
-        })
+        let entry = Entry::new(Category::Finding, finding.clone(), now, None);
+        self.insert(Entry { is_flapping, ..entry })
     }
 
     /// Records the start and the end of each operation. `operations` are all that exist.

@@ -7,7 +7,7 @@ use quorate_store::{Alarm, AlarmKind, MemoryStore, SharedStore};
 
 use super::*;
 use crate::history::joins::Joins;
-use crate::history::outage::Outages;
+use crate::history::outage::{Outage, Outages};
 use crate::history::storage;
 
 pub(crate) fn workload(namespace: &str, index: i64) -> Finding {
@@ -155,16 +155,22 @@ fn a_rollback_keeps_its_number_and_user_when_its_release_is_deleted() {
     );
 }
 
-#[test]
-fn a_survivor_dates_the_failures_of_masters_unless_it_was_cut_off() {
+/// An outage from second 100 to 140, of which a receiver was told.
+fn announced_outage(observer: &str, verdict: &Verdict) -> Outage {
     let mut outages = Outages::default();
     for now in [100, 140] {
-        outages.extend("m2", NO_QUORUM.finding(Subject::cluster(), "no quorum"), now);
-        let findings = vec![master_down("m1"), master_down("m3")];
-        outages.ongoing.as_mut().unwrap().note_missing(&Verdict { findings, ..Verdict::default() });
+        outages.extend(observer, NO_QUORUM.finding(Subject::cluster(), "no quorum"), now);
+        outages.ongoing.as_mut().unwrap().note_missing(verdict);
     }
     let mut outage = outages.ongoing.unwrap();
     outage.stages.insert("chat".into(), Stage::Fired);
+    outage
+}
+
+#[test]
+fn a_survivor_dates_the_failures_of_masters_unless_it_was_cut_off() {
+    let findings = vec![master_down("m1"), master_down("m3")];
+    let outage = announced_outage("m2", &Verdict { findings, ..Verdict::default() });
     assert!(outage.finding().cause.contains("could not reach m1, m3"));
     let recorded = |down: &str, began: i64| {
         let mut ledger = Ledger::default();
@@ -208,14 +214,8 @@ fn a_cut_off_standby_is_no_outage() {
     };
     let masters = vec![master("m1", false), master("m4", true)];
     let verdict = Verdict { masters, findings: vec![master_down("m1")], ..Verdict::default() };
-    let mut outages = Outages::default();
-    for now in [100, 140] {
-        outages.extend("m4", NO_QUORUM.finding(Subject::cluster(), "no quorum"), now);
-        outages.ongoing.as_mut().unwrap().note_missing(&verdict);
-    }
-    let mut outage = outages.ongoing.unwrap();
+    let outage = announced_outage("m4", &verdict);
     assert!(outage.announcement().is(&STANDBY_DOWN));
-    outage.stages.insert("chat".into(), Stage::Fired);
     let mut ledger = Ledger::default();
     ledger.record_findings(&[STANDBY_DOWN.finding(Subject::master("m4"), "down")], true, 101);
     outage.record(&mut ledger);

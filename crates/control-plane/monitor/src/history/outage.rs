@@ -26,7 +26,7 @@ const HANDOVER_SECONDS: i64 = 20;
 const SEEN_BY: &str = "as seen by master";
 
 /// A period in which one master saw no quorum, or was not running.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outage {
     pub observer: String,
     /// `None` if the observer was not running.
@@ -160,16 +160,8 @@ impl Outages {
     pub fn restart(&mut self, observer: &str, now: i64) {
         if let Some(began) = self.running_at.filter(|at| now - at >= MIN_DOWNTIME_SECONDS) {
             self.finish();
-            let (observer, stages) = (observer.to_owned(), BTreeMap::new());
-            self.ongoing = Some(Outage {
-                observer,
-                seen: None,
-                began,
-                until: now,
-                stages,
-                missing: BTreeMap::new(),
-                is_lone_standby: false,
-            });
+            let observer = observer.to_owned();
+            self.ongoing = Some(Outage { observer, began, until: now, ..Outage::default() });
             self.finish();
         }
     }
@@ -182,13 +174,10 @@ impl Outages {
 
     /// Begins or continues the ongoing outage.
     pub fn extend(&mut self, observer: &str, finding: Finding, now: i64) {
-        let (began, stages, missing) = match self.ongoing.take() {
-            Some(earlier) => (earlier.began.min(now), earlier.stages, earlier.missing),
-            None => (now, BTreeMap::new(), BTreeMap::new()),
-        };
-        let (observer, seen, is_lone_standby) = (observer.to_owned(), Some(finding), false);
-        self.ongoing =
-            Some(Outage { observer, seen, began, until: now, stages, missing, is_lone_standby });
+        let outage = self.ongoing.get_or_insert_with(|| Outage { began: now, ..Outage::default() });
+        (outage.observer, outage.seen) = (observer.to_owned(), Some(finding));
+        (outage.began, outage.until) = (outage.began.min(now), now);
+        outage.is_lone_standby = false;
     }
 
     pub fn finish(&mut self) {
