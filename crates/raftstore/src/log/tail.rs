@@ -109,14 +109,10 @@ impl Tail {
             self.next_ticket
         );
         self.durable_ticket = self.durable_ticket.max(ticket);
-        while self.bytes > self.limit {
-            match self.cached.front() {
-                Some(oldest) if oldest.ticket <= self.durable_ticket => {
-                    self.bytes -= oldest.size;
-                    self.cached.pop_front();
-                }
-                _ => break,
-            }
+        while self.bytes > self.limit
+            && let Some(oldest) = self.cached.pop_front_if(|it| it.ticket <= self.durable_ticket)
+        {
+            self.bytes -= oldest.size;
         }
         self.assert_no_leaked_bytes();
     }
@@ -124,24 +120,17 @@ impl Tail {
     pub(super) fn truncate(&mut self, last: Option<LogId>) {
         let first_gone = last.map_or(0, |last| last.index + 1);
         self.sizes.truncate(first_gone);
-        while let Some(newest) = self.cached.back() {
-            if newest.entry.log_id.index < first_gone {
-                break;
-            }
+        while let Some(newest) = self.cached.pop_back_if(|it| it.entry.log_id.index >= first_gone) {
             self.bytes -= newest.size;
-            self.cached.pop_back();
         }
         self.assert_no_leaked_bytes();
         self.last = self.last.min(last).max(self.purged);
     }
 
     pub(super) fn purge(&mut self, upto: LogId) {
-        while let Some(oldest) = self.cached.front() {
-            if oldest.entry.log_id.index > upto.index {
-                break;
-            }
+        while let Some(oldest) = self.cached.pop_front_if(|it| it.entry.log_id.index <= upto.index)
+        {
             self.bytes -= oldest.size;
-            self.cached.pop_front();
         }
         self.assert_no_leaked_bytes();
         self.sizes.purge(upto.index);

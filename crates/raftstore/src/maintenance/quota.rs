@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
     Alarm, AlarmKind, Command, MemberId, Op, RequestOp, Store as _, StoreError, needs_space,
@@ -21,6 +20,7 @@ use quorate_store::{
 use crate::disk::identity::Identity;
 use crate::error::RaftStoreError;
 use crate::options::Options;
+use crate::raft::latest_membership;
 use crate::raft::types::Membership;
 use crate::reads::quorum::is_quorum;
 use crate::store::RaftStore;
@@ -177,7 +177,7 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
     store.space.disk_low.store(free < reserve, Relaxed);
     let mut pressure = own;
     if own > Pressure::Low {
-        let stored = Arc::clone(&store.raft.server_metrics().borrow_watched().membership_config);
+        let stored = latest_membership(&store.raft);
         let (members, others) = (stored.membership(), store.others());
         let others =
             store.peers.states(others.iter().map(|(id, n)| (*id, n)), STATE_QUERY_TIMEOUT).await;

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
     Command, CommandKind, MemberId, NewMember, RegisterRequest, Store as _, StoreError,
@@ -29,6 +28,7 @@ use crate::membership::voters::is_standby;
 use crate::options::InitialMember;
 use crate::peer::Peers;
 use crate::raft::codec::membership_from;
+use crate::raft::latest_membership;
 use crate::raft::types::MemberNode;
 use crate::store::RaftStore;
 
@@ -278,12 +278,8 @@ fn is_removed(id: MemberId, answers: &[PeerState]) -> bool {
 pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
     let mut missed = 0;
     loop {
-        let nodes: BTreeMap<_, _> = {
-            let metrics = store.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
-            membership.nodes().map(|(id, info)| (*id, info.clone())).collect()
-        };
+        let stored = latest_membership(&store.raft);
+        let nodes: BTreeMap<_, _> = stored.nodes().map(|(id, info)| (*id, info.clone())).collect();
         let applied = store.state.membership_index();
         let replies = query_states(&store.peers, store.id, &nodes).await;
         if store.peers.is_revoked() {

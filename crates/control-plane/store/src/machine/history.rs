@@ -156,7 +156,8 @@ fn event(
     Ok(Event { kind: change.kind, kv: change.to_kv(moment.revision)?, prev_kv })
 }
 
-fn previous(
+/// The value that `key` had just before `moment`.
+pub(super) fn previous(
     view: &impl View,
     key: &[u8],
     moment: SubRevision,

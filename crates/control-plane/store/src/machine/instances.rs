@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::apply_error::ApplyError;
 use super::codec::corrupt;
@@ -17,10 +17,7 @@ const PREFIX: &[u8] = b"machine/instance/";
 const AFTER: &[u8] = b"machine/instance0";
 
 fn key(member: MemberId) -> Bytes {
-    let mut key = BytesMut::with_capacity(PREFIX.len() + 8);
-    key.extend_from_slice(PREFIX);
-    key.put_u64(member);
-    key.freeze()
+    [PREFIX, &member.to_be_bytes()].concat().into()
 }
 
 fn number(bytes: &[u8]) -> Result<u64, BackendError> {

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::apply_error::ApplyError;
 use super::codec::corrupt;
@@ -20,11 +20,7 @@ const LEASE: u8 = b'l';
 const ATTACHED: u8 = b'k';
 
 fn key(kind: u8, id: LeaseId, rest: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(9 + rest.len());
-    bytes.put_u8(kind);
-    bytes.put_i64(id);
-    bytes.extend_from_slice(rest);
-    bytes.freeze()
+    [&[kind][..], &id.to_be_bytes(), rest].concat().into()
 }
 
 /// The granted TTL of a lease in seconds, or `None` if it does not exist.

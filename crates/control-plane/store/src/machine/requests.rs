@@ -1,7 +1,7 @@
 //! Request deduplication: stores each result under its request ID, so that a retry returns the
 //! original result instead of running again. The oldest IDs are evicted first.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
 
 use super::codec::{Counters, corrupt};
@@ -88,15 +88,9 @@ impl Queued {
 
 /// The key under which a request's result is stored.
 fn id_key(id: &[u8]) -> Bytes {
-    let mut key = BytesMut::with_capacity(1 + id.len());
-    key.put_u8(b'i');
-    key.extend_from_slice(id);
-    key.freeze()
+    [&b"i"[..], id].concat().into()
 }
 
 fn queue_key(prefix: u8, sequence: u64) -> Bytes {
-    let mut key = BytesMut::with_capacity(9);
-    key.put_u8(prefix);
-    key.put_u64(sequence);
-    key.freeze()
+    [&[prefix][..], &sequence.to_be_bytes()].concat().into()
 }

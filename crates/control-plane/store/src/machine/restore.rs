@@ -8,13 +8,14 @@ use prost::Message as _;
 
 use super::apply_error::ApplyError;
 use super::codec::{Change, SubRevision, decode_record, split_record};
+use super::history::previous;
 use super::overlay::{Overlay, try_scan};
-use super::range::{ReadPoint, change_before, record_at};
+use super::range::ReadPoint;
 use super::txn::{self, Changes};
 use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::command::Rejection;
 use crate::staging::{RestoreRequest, STAGING_PREFIX, StagedChange, StagedChanges, checksum};
-use crate::types::{EventType, KeyRange, KeyValue, Revision, prefix_end};
+use crate::types::{KeyRange, KeyValue, Revision, prefix_end};
 
 /// Executes a restore. Returns `None`, and writes nothing, if a racing write conflicts with it.
 pub(super) fn execute<V: View>(
@@ -78,7 +79,8 @@ fn undo_races(
         if within(&request.kept, &key) || deleted.contains(&key) {
             continue;
         }
-        let (then, now) = (at_revision(view, &key, base)?, latest(view, &key)?);
+        let then = previous(view, &key, SubRevision::first(base + 1))?;
+        let now = latest(view, &key)?;
         if then.iter().chain(&now).any(|kv| kv.lease != 0) {
             continue;
         }
@@ -114,17 +116,4 @@ fn changed_after(view: &impl View, revision: Revision) -> Result<BTreeSet<Bytes>
 
 fn latest(view: &impl View, key: &Bytes) -> Result<Option<KeyValue>, BackendError> {
     view.get(Keyspace::Latest, key)?.map(|record| decode_record(key.clone(), &record)).transpose()
-}
-
-fn at_revision(
-    view: &impl View,
-    key: &Bytes,
-    revision: Revision,
-) -> Result<Option<KeyValue>, BackendError> {
-    match change_before(view, key, SubRevision::first(revision + 1))? {
-        Some((moment, EventType::Put)) => {
-            decode_record(key.clone(), &record_at(view, moment)?).map(Some)
-        }
-        _ => Ok(None),
-    }
 }
