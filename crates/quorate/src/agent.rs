@@ -151,39 +151,27 @@ enum RuntimeName {
 const HOLLOW_CPU_MILLIS: i64 = 8_000;
 const HOLLOW_MEMORY_BYTES: i64 = 32 << 30;
 
-/// Why a flag's value is invalid.
-#[derive(Debug, thiserror::Error)]
-enum FlagError {
-    #[error("{0}")]
-    Duration(String),
-    #[error("must be between 1s and 20m; systemd forces a reboot after 30m")]
-    GracePeriod,
-    #[error("this flag and QUORATE_ALLOW_FAULTS take node, master or node,master")]
-    FaultScope,
-    #[error("{0:?}: expected KEY=VALUE")]
-    Label(String),
-}
-
-fn parse_shutdown_grace_period(text: &str) -> Result<Duration, FlagError> {
-    let period = quorate_objects::duration::parse(text).map_err(FlagError::Duration)?;
+fn parse_shutdown_grace_period(text: &str) -> Result<Duration, String> {
+    let period = quorate_objects::duration::parse(text)?;
     if period < Duration::from_secs(1) || period > Duration::from_mins(20) {
-        return Err(FlagError::GracePeriod);
+        return Err("must be between 1s and 20m; systemd forces a reboot after 30m".into());
     }
     Ok(period)
 }
 
 /// An empty variable allows only what needs no consent.
-fn parse_fault_scope(text: &str) -> Result<Scope, FlagError> {
+fn parse_fault_scope(text: &str) -> Result<Scope, String> {
     match text.trim() {
         "" => Ok(Scope::Pod),
         "node" => Ok(Scope::Node),
         "master" => Ok(Scope::Master),
-        _ => Err(FlagError::FaultScope),
+        _ => Err("this flag and QUORATE_ALLOW_FAULTS take node, master or node,master".into()),
     }
 }
 
-fn parse_label(text: &str) -> Result<(String, String), FlagError> {
-    let (key, value) = text.split_once('=').ok_or_else(|| FlagError::Label(text.to_owned()))?;
+fn parse_label(text: &str) -> Result<(String, String), String> {
+    let (key, value) =
+        text.split_once('=').ok_or_else(|| format!("{text:?}: expected KEY=VALUE"))?;
     Ok((key.to_owned(), value.to_owned()))
 }
 

@@ -27,19 +27,16 @@ impl Chaos {
     pub fn run(mut self, context: &Context) -> Result<ExitCode> {
         let mut command_line = Vec::new();
         // Only these use the selected cluster, and so the global flags that precede them.
-        if self
-            .args
-            .first()
-            .is_some_and(|first| ["drill", "list", "stop"].iter().any(|it| first == it))
-        {
+        let uses_cluster =
+            |first: &OsString| ["drill", "list", "stop"].iter().any(|it| first == it);
+        if self.args.first().is_some_and(uses_cluster) {
             command_line.push(self.args.remove(0));
-            let globals = &context.globals;
-            command_line.extend(
-                globals.namespace.iter().flat_map(|name| ["--namespace".into(), name.into()]),
-            );
-            command_line.extend(
-                context.selected()?.iter().flat_map(|path| ["--cluster".into(), path.into()]),
-            );
+            if let Some(name) = &context.globals.namespace {
+                command_line.extend(["--namespace".into(), name.into()]);
+            }
+            if let Some(path) = context.selected()? {
+                command_line.extend(["--cluster".into(), path.into()]);
+            }
         }
         command_line.extend(self.args);
         let own = std::env::current_exe().map_err(|error| {

@@ -147,13 +147,9 @@ fn check_cpu() -> Result<(), &'static str> {
 }
 
 fn exit_code(result: anyhow::Result<()>) -> ExitCode {
-    result.map_or_else(
-        |error| {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        },
-        |()| ExitCode::SUCCESS,
-    )
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    eprintln!("error: {error:#}");
+    ExitCode::FAILURE
 }
 
 /// Runs a daemon; the one place where its failure is reported.
@@ -165,13 +161,9 @@ async fn daemon(log: logging::LogArgs, run: impl Future<Output = anyhow::Result<
     if let Err(error) = rlimit::raise_limit() {
         tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
     }
-    match run.await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            tracing::error!("{error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    let Err(error) = run.await else { return ExitCode::SUCCESS };
+    tracing::error!("{error:#}");
+    ExitCode::FAILURE
 }
 
 fn hooks() -> Hooks {

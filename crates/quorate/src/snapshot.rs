@@ -1,42 +1,23 @@
 //! `quorate snapshot verify` and `restore`: offline operations on snapshot files.
 
 use std::fs::File;
-use std::io::{self, BufReader};
+use std::io::BufReader;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use quorate_admin::AdminError;
+use anyhow::{Result, anyhow};
 use quorate_admin::restore::SnapshotContents;
 use quorate_cli::context::{RestoreRequest, SnapshotSummary};
-use quorate_encryption::{EncryptionError, Keys};
-use quorate_master::{InitialMaster, MasterError, check_initial_masters};
-use quorate_raftstore::{InitialMember, Options, RaftStoreError, SnapshotInfo};
-
-/// Why a snapshot file cannot be verified or restored.
-#[derive(Debug, thiserror::Error)]
-pub enum SnapshotError {
-    #[error("cannot open {0}: {1}")]
-    Open(PathBuf, #[source] io::Error),
-    #[error("{0}: {1}")]
-    Read(PathBuf, #[source] Box<AdminError>),
-    #[error(transparent)]
-    Store(#[from] RaftStoreError),
-    #[error(transparent)]
-    Key(#[from] EncryptionError),
-    #[error("{0}")]
-    InitialMaster(String),
-    #[error(transparent)]
-    Membership(#[from] MasterError),
-    #[error(transparent)]
-    Task(#[from] tokio::task::JoinError),
-}
+use quorate_encryption::Keys;
+use quorate_master::{InitialMaster, check_initial_masters};
+use quorate_raftstore::{InitialMember, Options, SnapshotInfo};
 
 /// Checks a snapshot file, and says what it holds and which encryption keys it needs. With `keys`,
 /// also checks that they open it.
 ///
 /// # Errors
 /// What is wrong with it, or which key is missing.
-pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, SnapshotError> {
+pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String> {
     let checked = if keys.is_some() {
         "decryption checked"
     } else {
@@ -55,7 +36,7 @@ pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, Snapsho
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, SnapshotError> {
+pub fn inspect(file: PathBuf) -> Result<SnapshotSummary> {
     let SnapshotContents {
         revision,
         pod_cidr,
@@ -76,10 +57,7 @@ pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, SnapshotError> {
     })
 }
 
-async fn check(
-    file: PathBuf,
-    keys: Option<Keys>,
-) -> Result<(SnapshotInfo, SnapshotContents), SnapshotError> {
+async fn check(file: PathBuf, keys: Option<Keys>) -> Result<(SnapshotInfo, SnapshotContents)> {
     let opening = keys.clone();
     let checked = tokio::task::spawn_blocking(move || {
         let info = quorate_raftstore::verify(&file)?;
@@ -93,10 +71,11 @@ async fn check(
     Ok((info, contents))
 }
 
-fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, SnapshotError> {
-    let file = File::open(path).map_err(|error| SnapshotError::Open(path.to_owned(), error))?;
+fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents> {
+    let shown = path.display();
+    let file = File::open(path).map_err(|error| anyhow!("cannot open {shown}: {error}"))?;
     quorate_admin::restore::inspect(BufReader::with_capacity(1 << 20, file), keys)
-        .map_err(|error| SnapshotError::Read(path.to_owned(), Box::new(error)))
+        .map_err(|error| anyhow!("{shown}: {error}"))
 }
 
 /// Makes a master's data directory from a snapshot file. A dry run only checks the request, the file
@@ -104,10 +83,9 @@ fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, SnapshotEr
 ///
 /// # Errors
 /// What is wrong with the request or the file.
-pub async fn restore(request: RestoreRequest) -> Result<String, SnapshotError> {
+pub async fn restore(request: RestoreRequest) -> Result<String> {
     let masters = request.initial_masters.iter().map(|text| text.parse::<InitialMaster>());
-    let masters: Vec<_> =
-        masters.collect::<Result<_, _>>().map_err(SnapshotError::InitialMaster)?;
+    let masters = masters.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::msg)?;
     check_initial_masters(&masters, &request.name)?;
     let (info, contents) = check(request.file.clone(), Some(request.keys.clone())).await?;
     if request.dry_run {

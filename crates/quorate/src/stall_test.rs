@@ -1,35 +1,19 @@
 #![allow(clippy::unwrap_used)]
 
-use std::io::{self, Write};
-use std::sync::Mutex;
+use tempfile::NamedTempFile;
+use tracing::subscriber::DefaultGuard;
 
 use super::*;
 
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Log {
-    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(text);
-        Ok(text.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+/// What this thread logs goes to the file, as long as the guard lives.
+fn capture_log() -> (NamedTempFile, DefaultGuard) {
+    let log = NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+    (log, tracing::subscriber::set_default(subscriber))
 }
 
-impl Log {
-    /// What this thread says goes here: as long as the guard lives.
-    fn hear(&self) -> tracing::subscriber::DefaultGuard {
-        let writer = self.clone();
-        let told = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
-        tracing::subscriber::set_default(told)
-    }
-
-    fn text(&self) -> String {
-        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
-    }
+fn text(log: &NamedTempFile) -> String {
+    std::fs::read_to_string(log).unwrap()
 }
 
 const BLOCKED: &str = "async runtime was blocked";
@@ -49,25 +33,23 @@ async fn block(stall: &Stall, stood_still: bool) {
 /// In a runtime of one thread, which is the one that writes into the log.
 #[tokio::test]
 async fn a_blocked_runtime_is_told() {
-    let log = Log::default();
-    let _guard = log.hear();
+    let (log, _guard) = capture_log();
     let stall = Stall::start().unwrap();
     stall.watch(&Handle::current(), "test");
     let begin = Instant::now();
     // Again and again: a thread that was late by chance at that moment has missed it as well.
-    while !log.text().contains(BLOCKED) {
-        assert!(begin.elapsed() < Duration::from_secs(20), "nothing is said: {}", log.text());
+    while !text(&log).contains(BLOCKED) {
+        assert!(begin.elapsed() < Duration::from_secs(20), "nothing is said: {}", text(&log));
         block(&stall, false).await;
     }
 }
 
 #[tokio::test]
 async fn a_machine_that_does_not_run_us_is_not_taken_for_a_blocked_runtime() {
-    let log = Log::default();
-    let _guard = log.hear();
+    let (log, _guard) = capture_log();
     let stall = Stall { missed: Arc::default() };
     stall.watch(&Handle::current(), "test");
     block(&stall, true).await;
-    let text = log.text();
+    let text = text(&log);
     assert!(!text.contains(BLOCKED), "{text}");
 }

@@ -67,22 +67,14 @@ impl ArchivedLogs {
     /// Prints a table. Fails with [`CliError::Reported`] if it may be incomplete.
     pub fn list(&self) -> Result<()> {
         let headings = ["POD", "CONTAINER", "OWNER", "NODE", "ENDED", "EXIT", "SIZE"];
-        let mut rows = vec![headings.map(str::to_owned).to_vec()];
-        for (node, log) in &self.logs {
+        let rows = self.logs.iter().map(|(node, log)| {
             let owner = if log.owner.is_empty() { "<none>" } else { log.owner.as_str() };
-            let note = if log.error.is_empty() { "" } else { " (incomplete)" };
-            rows.push(vec![
-                log.pod.clone(),
-                log.container.clone(),
-                owner.to_owned(),
-                node.clone(),
-                ended(log),
-                exit(log),
-                size::bytes(log.size) + note,
-            ]);
-        }
+            let size =
+                size::bytes(log.size) + if log.error.is_empty() { "" } else { " (incomplete)" };
+            table::row(&[&log.pod, &log.container, &owner, node, &ended(log), &exit(log), &size])
+        });
         if !self.logs.is_empty() {
-            print::text(&table::render(&rows))?;
+            print::text(&table::with_headings(&headings, rows))?;
         }
         self.report_gaps()
     }

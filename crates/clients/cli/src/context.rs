@@ -51,7 +51,6 @@ pub struct File {
     pub bytes: Vec<u8>,
 }
 
-/// The result of an asynchronous hook.
 pub type Pending<T> = BoxFuture<'static, Result<T, HookError>>;
 
 /// Finds a daemon of a local cluster, given its recorded process ID and its data directory.
@@ -145,7 +144,6 @@ pub struct Hooks {
     pub apply_compose: fn(&Context, Vec<File>, bool) -> Running<'_>,
     /// `delete -f` with Compose files, likewise.
     pub delete_compose: fn(&Context, Vec<File>, bool) -> Running<'_>,
-    /// Version of the binary.
     pub version: &'static str,
 }
 
@@ -310,13 +308,8 @@ impl Context {
                  from its /etc/quorate/pki"
             ))
         })?;
-        let on_warning: fn(&str) = crate::output::hints::warn;
-        let options = ClientOptions {
-            timeout: self.timeout(),
-            live_tls,
-            on_warning,
-            ..ClientOptions::default()
-        };
+        let (timeout, on_warning) = (self.timeout(), crate::output::hints::warn);
+        let options = ClientOptions { timeout, live_tls, on_warning, ..ClientOptions::default() };
         let client = Client::from_cluster_file(&file, options)?;
         self.client.get_or_init(|| client.clone());
         Ok(client)
@@ -396,6 +389,18 @@ pub struct Selectors {
 }
 
 impl Selectors {
+    pub(crate) fn of_labels(labels: String) -> Self {
+        Self { selector: Some(labels), field_selector: None }
+    }
+
+    pub(crate) fn of_fields(fields: String) -> Self {
+        Self { selector: None, field_selector: Some(fields) }
+    }
+
+    pub(crate) async fn list(&self, client: &Client, kind: &Kind, ns: &str) -> Result<Vec<Object>> {
+        Ok(Box::pin(list_all(client, kind, self.options(ns))).await?.1)
+    }
+
     /// Checked here, so that a mistake does not depend on what the cluster contains.
     pub fn check(&self) -> Result<()> {
         self.labels().map(drop)
@@ -407,7 +412,6 @@ impl Selectors {
         Selector::parse(labels).map_err(|e| CliError::local(e.to_string()))
     }
 
-    /// For a list call.
     pub fn options(&self, namespace: &str) -> ListOptions {
         ListOptions {
             namespace: namespace.to_owned(),
@@ -420,8 +424,7 @@ impl Selectors {
     /// Is any of them given? One that is empty, such as a variable of a script that is not set,
     /// selects nothing in particular: it must not stand for `--all`.
     pub fn any(&self) -> bool {
-        let given = |text: &String| !text.trim().is_empty();
-        self.selector.as_ref().is_some_and(given) || self.field_selector.as_ref().is_some_and(given)
+        [&self.selector, &self.field_selector].into_iter().flatten().any(|it| !it.trim().is_empty())
     }
 }
 

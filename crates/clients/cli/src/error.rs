@@ -53,11 +53,9 @@ pub type HookError = Box<dyn std::error::Error + Send + Sync>;
 )]
 pub struct ServerOnly;
 
-/// Result of a command.
 pub type Result<T, E = CliError> = std::result::Result<T, E>;
 
 impl CliError {
-    /// A [`Self::Local`] error.
     pub fn local(message: impl Into<String>) -> Self {
         Self::Local(message.into())
     }
@@ -79,7 +77,6 @@ impl CliError {
         matches!(self, Self::Server { reason, .. } if reason == wanted)
     }
 
-    /// The object does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.is("NotFound")
@@ -90,6 +87,14 @@ impl CliError {
 /// with the same code and reason, so only the message identifies it.
 pub fn is_revoked(error: &ClientError) -> bool {
     error.code == Code::Unauthenticated && error.message.contains(&Refusal::Revoked.to_string())
+}
+
+/// `None` for an object that does not exist.
+pub(crate) fn unless_absent<T>(result: Result<T, ClientError>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => Ok(Some(found?)),
+    }
 }
 
 impl From<io::Error> for CliError {

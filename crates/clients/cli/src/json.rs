@@ -64,7 +64,6 @@ pub fn labels(value: &Value) -> BTreeMap<String, String> {
 /// Is the condition of this type `True`?
 #[must_use]
 pub fn condition(value: &Value, condition_type: &str) -> bool {
-    list(value, "/status/conditions")
-        .iter()
-        .any(|c| text(c, "/type") == condition_type && text(c, "/status") == "True")
+    let conditions = list(value, "/status/conditions");
+    conditions.iter().any(|it| it["type"] == condition_type && it["status"] == "True")
 }

@@ -28,7 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What `-f` names.
 pub enum Input {
-    /// Kubernetes manifests.
     Manifests(Items),
     /// The files of one Compose project.
     Compose(Vec<File>),
@@ -159,17 +158,15 @@ impl Items {
         // Per CRD that was written, until when its kind is awaited.
         let mut deadlines = HashMap::new();
         for item in &self.items {
-            let deadline = item.definition.as_ref().and_then(|name| deadlines.get(name)).copied();
+            let deadline = item.definition.as_deref().and_then(|name| deadlines.get(name)).copied();
             let written = async {
                 let kind = served_kind(&client, item, deadline).await?;
                 write(&client, item.in_namespace(kind, context.globals.namespace.as_deref())?).await
             };
             match written.await {
                 Ok(()) if item.is_definition() && !dry_run => {
-                    deadlines.insert(
-                        json::name(&item.value).to_owned(),
-                        Instant::now() + ESTABLISH_TIMEOUT,
-                    );
+                    let name = json::name(&item.value);
+                    deadlines.insert(name, Instant::now() + ESTABLISH_TIMEOUT);
                 }
                 Ok(()) => {}
                 Err(error) => {
@@ -205,9 +202,8 @@ impl Items {
 
     fn move_behind_definitions(&mut self) {
         let mut definitions = HashMap::new();
-        for (position, crd) in
-            self.items.iter().enumerate().filter(|(_, item)| item.is_definition())
-        {
+        let crds = self.items.iter().enumerate().filter(|(_, item)| item.is_definition());
+        for (position, crd) in crds {
             let text = |pointer| json::text(&crd.value, pointer).to_owned();
             let defined = (text("/spec/group"), text("/spec/names/kind"));
             definitions.insert(defined, (position, text("/metadata/name")));
@@ -253,11 +249,8 @@ impl Item {
                 _ => "; its CRD is not established",
             },
         };
-        CliError::local(format!(
-            "no matches for kind {:?} in version {:?}{hint}",
-            text("/kind"),
-            text("/apiVersion")
-        ))
+        let (kind, version) = (text("/kind"), text("/apiVersion"));
+        CliError::local(format!("no matches for kind {kind:?} in version {version:?}{hint}"))
     }
 
     /// Prints why this object failed, so that the others can go on.

@@ -77,10 +77,8 @@ async fn follow(client: &Client, operation: &Operation) -> Result<Status> {
     let (mut progress, mut last, mut fine_at) =
         (Progress::new(), Status::default(), Instant::now());
     loop {
-        let trouble = match client
-            .get_as::<Operation>(operation.namespace(), operation.name())
-            .await
-        {
+        let read = client.get_as::<Operation>(operation.namespace(), operation.name()).await;
+        let trouble = match read {
             Err(error) if error.is_not_found() => {
                 let outcome = if last.committed {
                     "has finished"

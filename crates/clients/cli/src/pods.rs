@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use quorate_client::{Client, Object};
-use quorate_objects::Kind;
+use quorate_objects::{Kind, kinds};
 use tokio::time::{Instant, sleep};
 
-use crate::context::{Context, Selectors, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::{CliError, Result};
 use crate::{json, resource};
 
@@ -44,10 +44,8 @@ pub async fn all_of(context: &Context, client: &Client, what: &str) -> Result<Ve
 }
 
 async fn named(context: &Context, client: &Client, what: &str) -> Result<(&'static Kind, Object)> {
-    let (kind, name) = match what.split_once('/') {
-        Some((kind, name)) => (resource::by_name(kind)?, name),
-        None => (resource::by_name("pods")?, what),
-    };
+    let (kind, name) = what.split_once('/').unwrap_or(("pods", what));
+    let kind = resource::by_name(kind)?;
     Ok((kind, client.get(kind, context.namespace(), name).await?))
 }
 
@@ -61,9 +59,7 @@ async fn of(client: &Client, kind: &Kind, owner: &Object) -> Result<Vec<Object>>
     if labels.is_empty() {
         return Err(CliError::local(format!("cannot find pods of a {}", kind.singular)));
     }
-    let selectors = Selectors { selector: Some(labels), field_selector: None };
-    let pods = resource::by_name("pods")?;
-    Ok(list_all(client, pods, selectors.options(&owner.namespace)).await?.1)
+    Selectors::of_labels(labels).list(client, &kinds::POD, &owner.namespace).await
 }
 
 /// Names of all containers of a pod.
@@ -89,9 +85,7 @@ pub fn container(pod: &Object, wanted: Option<&str>) -> Result<String> {
         )));
     }
     let main = json::list(&pod.value, "/spec/containers");
-    let annotated =
-        pod.value.pointer("/metadata/annotations").and_then(|a| a.get(DEFAULT_CONTAINER));
-    if let Some(name) = annotated.and_then(|name| name.as_str()) {
+    if let Some(name) = pod.value["metadata"]["annotations"][DEFAULT_CONTAINER].as_str() {
         return Ok(name.to_owned());
     }
     let name = main.first().map(|c| json::text(c, "/name").to_owned()).unwrap_or_default();
@@ -109,19 +103,16 @@ pub async fn wait_started(
     container: &str,
     limit: Duration,
 ) -> Result<Object> {
-    let kind = resource::by_name("pods")?;
     let deadline = Instant::now() + limit;
     loop {
-        let object = client.get(kind, namespace, pod).await?;
+        let object = client.get(&kinds::POD, namespace, pod).await?;
         let statuses = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
         let mut statuses =
             statuses.iter().flat_map(|list| json::list(&object.value, &format!("/status/{list}")));
         let status = statuses.find(|status| json::text(status, "/name") == container);
-        let begun = status.is_some_and(|status| {
-            status.pointer("/state/running").is_some()
-                || status.pointer("/state/terminated").is_some()
-                || status.pointer("/lastState/terminated").is_some()
-        });
+        let states = ["/state/running", "/state/terminated", "/lastState/terminated"];
+        let begun =
+            status.is_some_and(|status| states.iter().any(|it| status.pointer(it).is_some()));
         if begun || Instant::now() >= deadline {
             return Ok(object);
         }

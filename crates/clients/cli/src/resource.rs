@@ -9,7 +9,6 @@ use crate::error::{CliError, Result};
 /// A kind, and one of its objects or all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target<'a> {
-    /// The kind.
     pub kind: &'static Kind,
     /// `None`: all that the selector leaves.
     pub name: Option<&'a str>,
@@ -127,11 +126,13 @@ fn unknown_type(word: &str) -> CliError {
 /// `pod/web`, `deployment.apps/web`: how messages name an object.
 #[must_use]
 pub fn reference(kind: &Kind, name: &str) -> String {
-    if kind.group.is_empty() {
-        format!("{}/{name}", kind.singular)
-    } else {
-        format!("{}.{}/{name}", kind.singular, kind.group)
-    }
+    format!("{}/{name}", qualified(kind))
+}
+
+/// `pod`, `deployment.apps`
+pub(crate) fn qualified(kind: &Kind) -> String {
+    let dot = if kind.group.is_empty() { "" } else { "." };
+    format!("{}{dot}{}", kind.singular, kind.group)
 }
 
 /// The API group and the kind of an object.

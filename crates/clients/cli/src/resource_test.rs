@@ -2,13 +2,10 @@ use super::*;
 
 fn names(text: &str) -> Result<Vec<String>> {
     let args: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    let targets = parse(&args)?;
-    Ok(targets
-        .iter()
-        .map(|t| {
-            format!("{}{}", t.kind.plural, t.name.map(|n| format!("/{n}")).unwrap_or_default())
-        })
-        .collect())
+    let shown = |Target { kind, name }| {
+        name.map_or(kind.plural.to_owned(), |name| format!("{}/{name}", kind.plural))
+    };
+    Ok(parse(&args)?.into_iter().map(shown).collect())
 }
 
 #[test]

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use quorate_client::{ClusterFile, Contexts, MasterEntry};
 use quorate_encryption::{KEY_FILE, Keys};
 use quorate_fs_util::DirectoryLock;
-use quorate_pki::{CertificateInfo, Tls};
+use quorate_pki::{CertificateInfo, Tls, issuer_in};
 use serde_json::{Value, json};
 
 use crate::context::CLUSTER_VARIABLE;
 use crate::error::{CliError, Result};
-use crate::local::file::write_atomically;
+use crate::local::file::{failed, write_atomically};
 
 const PKI: &str = "pki";
 /// All that a removal deletes. Any other file may be a copy of an encryption key.
@@ -67,9 +67,7 @@ impl SavedCluster {
             Ok(saved) => self.is_same_cluster(&saved),
             // A damaged context may still hold another cluster's only credentials.
             Err(_) => read_if_present(&pki.join("ca.crt"))?.is_none_or(|ca| {
-                self.tls
-                    .as_ref()
-                    .is_some_and(|tls| quorate_pki::issuer_in(&ca, &tls.cert).is_some())
+                self.tls.as_ref().is_some_and(|tls| issuer_in(&ca, &tls.cert).is_some())
             }),
         };
         if !is_same {
@@ -197,10 +195,6 @@ fn read_if_present(path: &Path) -> Result<Option<String>> {
 fn create_private(path: &Path) -> Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|error| failed("create", path, &error))
-}
-
-fn failed(verb: &str, path: &Path, error: &io::Error) -> CliError {
-    CliError::local(format!("cannot {verb} {}: {error}", path.display()))
 }
 
 #[cfg(test)]

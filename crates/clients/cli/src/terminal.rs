@@ -34,9 +34,7 @@ struct RawMode(Termios);
 impl RawMode {
     fn enter() -> Result<Self> {
         let stdin = io::stdin();
-        let failed = |e: nix::errno::Errno| {
-            CliError::local(format!("cannot put the terminal into raw mode: {e}"))
-        };
+        let failed = |e| CliError::local(format!("cannot put the terminal into raw mode: {e}"));
         let before = termios::tcgetattr(stdin.as_fd()).map_err(failed)?;
         let mut raw = before.clone();
         termios::cfmakeraw(&mut raw);
@@ -74,14 +72,11 @@ pub fn tty(wanted: bool, stdin: bool) -> bool {
 /// one.
 pub async fn join(stream: PodStream, streams: StreamOptions) -> Result<Option<i32>> {
     let PodStream { input, mut output } = stream;
-    let raw = (streams.tty && streams.stdin).then(RawMode::enter).transpose()?;
-    let sending = send(input, streams);
-    let result = tokio::select! {
+    let _raw = (streams.tty && streams.stdin).then(RawMode::enter).transpose()?;
+    tokio::select! {
         result = receive(&mut output) => result,
-        error = sending => Err(error),
-    };
-    drop(raw);
-    result
+        error = send(input, streams) => Err(error),
+    }
 }
 
 async fn receive(output: &mut PodOutput) -> Result<Option<i32>> {
@@ -136,10 +131,8 @@ async fn send(input: PodInput, streams: StreamOptions) -> CliError {
 }
 
 async fn resize(input: &PodInput) {
-    if let Some((terminal_size::Width(columns), terminal_size::Height(rows))) =
-        terminal_size::terminal_size()
-    {
-        let _ = input.resize(columns.into(), rows.into()).await;
+    if let Some((columns, rows)) = terminal_size::terminal_size() {
+        let _ = input.resize(columns.0.into(), rows.0.into()).await;
     }
 }
 

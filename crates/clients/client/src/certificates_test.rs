@@ -16,11 +16,8 @@ fn setup(lifetime: Option<Duration>) -> (Pool, CertificateAuthority, tempfile::T
     let admin = authority.issue(&Profile::admin().valid_for(lifetime)).unwrap();
     admin.save(dir.path(), "admin").unwrap();
     let live = LiveTls::load(dir.path(), "admin").unwrap();
-    (
-        Pool::with_certificates(&["https://127.0.0.1:1".to_owned()], live, Arc::default()).unwrap(),
-        authority,
-        dir,
-    )
+    let urls = ["https://127.0.0.1:1".to_owned()];
+    (Pool::with_certificates(&urls, live, Arc::default()).unwrap(), authority, dir)
 }
 
 /// A write whose attempts `answer` answers by number. Returns its result and the attempts made.

@@ -73,6 +73,10 @@ impl ClientError {
         }
     }
 
+    pub(crate) fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(Code::InvalidArgument, "BadRequest", message)
+    }
+
     /// The object does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {

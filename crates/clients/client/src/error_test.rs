@@ -51,11 +51,7 @@ fn details_of_a_status_become_fields_reason_and_leader() {
 fn only_answers_of_a_master_are_final() {
     let broken = Status::unavailable("transport");
     assert!(matches!(classify(broken), Outcome::Interrupted(_)));
-    let details = tonic_types::ErrorDetails::with_error_info(
-        "Unavailable",
-        "quorate.dev",
-        std::collections::HashMap::new(),
-    );
+    let details = tonic_types::ErrorDetails::with_error_info("Unavailable", "quorate.dev", []);
     let later = Status::with_error_details(Code::Unavailable, "no leader", details);
     assert!(matches!(classify(later), Outcome::Unavailable(_)));
     assert!(matches!(classify(Status::not_found("x")), Outcome::Final(_)));

@@ -136,9 +136,8 @@ impl Client {
         mut options: ClientOptions,
     ) -> Result<Self, ClientError> {
         if options.tls.is_none() && options.live_tls.is_none() {
-            options.live_tls = file.live_tls().map_err(|e| {
-                ClientError::new(Code::InvalidArgument, "BadRequest", e.to_string())
-            })?;
+            options.live_tls =
+                file.live_tls().map_err(|e| ClientError::bad_request(e.to_string()))?;
         }
         let fallback = file.fallback().filter(|_| !file.masters.is_empty());
         Self::build(&file.urls(), fallback, Arc::default(), options)
@@ -153,7 +152,7 @@ impl Client {
         if options.tls.is_some() || options.live_tls.is_some() {
             let text = "the configuration has its own credentials; leave `tls` and `live_tls` of \
                         ClientOptions unset";
-            return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
+            return Err(ClientError::bad_request(text));
         }
         options.live_tls.clone_from(&config.tls);
         Self::build(&config.servers, config.fallback.clone(), Arc::clone(&config.settings), options)

@@ -1,7 +1,3 @@
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
-
 use super::*;
 use crate::{CertificateAuthority, Profile, fingerprint, save_bundle};
 
@@ -19,21 +15,10 @@ async fn connect(
     ca: &CertificateAuthority,
     identity: Option<&Tls>,
 ) -> io::Result<Option<Arc<Presented>>> {
-    let (_, roots) = trust_anchors(ca.certificate())?.remove(0);
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_root_certificates(roots);
-    let config = match identity {
-        Some(tls) => {
-            let identity = SingleCertAndKey::from(certified_key(&tls.cert, &tls.key)?);
-            builder.with_client_cert_resolver(Arc::new(identity))
-        }
-        None => builder.with_no_client_auth(),
-    };
+    let (cert, key) = identity.map(|tls| (tls.cert.clone(), tls.key.clone())).unwrap_or_default();
+    let tls = Tls { ca: ca.certificate().to_owned(), cert, key };
     let (near, far) = tokio::io::duplex(64 << 10);
-    let name = ServerName::try_from("localhost").unwrap();
-    let client = Box::pin(TlsConnector::from(Arc::new(config)).connect(name, near));
+    let client = Box::pin(tls.connect_http1("localhost", near));
     let (_client, accepted) = tokio::join!(client, Box::pin(gate.accept(far)));
     Ok(accepted?.1)
 }

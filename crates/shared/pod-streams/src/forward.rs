@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::extract::ws::{Message, WebSocket};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{SinkExt as _, StreamExt as _};
 use quorate_proto::v1::input::Data as Input;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::PING_INTERVAL;
-use super::remote::{MAX_INPUT, to_pod_input};
+use super::remote::{channel_message, send_stdin, to_pod};
 use super::session::{Session, SpdyStream};
 use crate::error::UpgradeError;
 use crate::stream::PodStream;
@@ -103,13 +103,11 @@ async fn pass(target: &PortDialer, port: u16, stream: SpdyStream) -> Result<(), 
     };
     let send = async {
         while let Some(bytes) = data.recv().await {
-            for piece in bytes.chunks(MAX_INPUT) {
-                if to_pod_input(&input, Input::Stdin(bytes.slice_ref(piece))).await.is_err() {
-                    return;
-                }
+            if send_stdin(&input, &bytes).await.is_err() {
+                return;
             }
         }
-        let _ = to_pod_input(&input, Input::End(true)).await;
+        let _ = to_pod(&input, Input::End(true)).await;
         // Open until the other direction has ended, too.
         std::future::pending::<()>().await;
     };
@@ -149,13 +147,13 @@ pub(super) async fn over_websocket(
         inputs.push(sender);
         let channel = u8::try_from(2 * index).unwrap_or(u8::MAX - 1);
         for channel in [channel, channel + 1] {
-            let _ = messages.try_send(message(channel, &port.to_le_bytes()));
+            let _ = messages.try_send(channel_message(channel, &port.to_le_bytes()));
         }
         let (target, messages) = (Arc::clone(&target), messages.clone());
         // Task "forwarded port": ends with its connection or the socket.
         connections.spawn(async move {
             if let Err(text) = pass_channel(&*target, port, channel, receiver, &messages).await {
-                let _ = messages.send(message(channel + 1, text.as_bytes())).await;
+                let _ = messages.send(channel_message(channel + 1, text.as_bytes())).await;
             }
         });
     }
@@ -191,13 +189,6 @@ pub(super) async fn over_websocket(
     }
 }
 
-fn message(channel: u8, data: &[u8]) -> Bytes {
-    let mut message = BytesMut::with_capacity(1 + data.len());
-    message.put_u8(channel);
-    message.extend_from_slice(data);
-    message.freeze()
-}
-
 async fn pass_channel(
     target: &PortDialer,
     port: u16,
@@ -211,7 +202,7 @@ async fn pass_channel(
         tokio::select! {
             next = output.next() => match next {
                 Some(Ok(Output::Stdout(bytes) | Output::Stderr(bytes))) => {
-                    if messages.send(message(channel, &bytes)).await.is_err() {
+                    if messages.send(channel_message(channel, &bytes)).await.is_err() {
                         return Ok(());
                     }
                 }
@@ -219,12 +210,7 @@ async fn pass_channel(
                 Some(Err(status)) => return Err(text(status)),
             },
             Some(bytes) = data.recv() => {
-                for piece in bytes.chunks(MAX_INPUT) {
-                    let piece = Input::Stdin(bytes.slice_ref(piece));
-                    if to_pod_input(&input, piece).await.is_err() {
-                        return Ok(());
-                    }
-                }
+                if send_stdin(&input, &bytes).await.is_err() { return Ok(()); }
             }
         }
     }

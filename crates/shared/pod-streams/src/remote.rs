@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::extract::ws::{CloseFrame, Message, WebSocket, close_code};
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::stream::SplitSink;
 use futures::{SinkExt as _, StreamExt as _};
 use quorate_proto::v1;
@@ -28,7 +28,7 @@ const RESIZE: u8 = 4;
 /// Of version 5: the channel in the second byte is closed.
 const CLOSE: u8 = 255;
 /// Bytes that go to an agent in one message.
-pub(super) const MAX_INPUT: usize = 64 * 1024;
+const MAX_INPUT: usize = 64 * 1024;
 /// How long a client may take to open all its SPDY streams.
 const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -40,6 +40,11 @@ pub struct StdioOptions {
     pub stdout: bool,
     pub stderr: bool,
     pub tty: bool,
+}
+
+/// A WebSocket's message: the channel's number, then the data.
+pub(super) fn channel_message(channel: u8, data: &[u8]) -> Bytes {
+    [&[channel][..], data].concat().into()
 }
 
 /// Where the output goes.
@@ -54,16 +59,13 @@ enum Client {
 }
 
 /// The client has disconnected.
-struct Disconnected;
+pub(super) struct Disconnected;
 
 impl Client {
     async fn send(&mut self, channel: u8, data: &[u8]) -> Result<(), Disconnected> {
         match self {
             Self::WebSocket(socket, protocol) => {
-                let mut message = BytesMut::with_capacity(1 + data.len());
-                message.put_u8(channel);
-                message.extend_from_slice(data);
-                let message = Framing::of(protocol).encode(message.freeze());
+                let message = Framing::of(protocol).encode(channel_message(channel, data));
                 socket.send(message).await.map_err(|_| Disconnected)
             }
             Self::Spdy { stdout, stderr, status } => {
@@ -142,8 +144,7 @@ pub(super) async fn over_websocket(
     }));
     let mut client = Client::WebSocket(sink, protocol);
     // Tells the client that the connection stands, as kubelets do.
-    let first = if wanted.stdout { STDOUT } else { STATUS };
-    if wanted.stdout && client.send(first, &[]).await.is_err() {
+    if wanted.stdout && client.send(STDOUT, &[]).await.is_err() {
         return;
     }
     serve(client, pod, wanted, reader).await;
@@ -156,12 +157,7 @@ async fn from_channel(
 ) -> Result<(), Disconnected> {
     let Some((channel, data)) = message.split_first() else { return Ok(()) };
     match *channel {
-        STDIN => {
-            for piece in data.chunks(MAX_INPUT) {
-                to_pod(input, Input::Stdin(message.slice_ref(piece))).await?;
-            }
-            Ok(())
-        }
+        STDIN => send_stdin(input, &message.slice(1..)).await,
         RESIZE => match size(data) {
             Some(size) => to_pod(input, Input::Resize(size)).await,
             None => Ok(()),
@@ -171,12 +167,21 @@ async fn from_channel(
     }
 }
 
-pub(super) async fn to_pod_input(input: &mpsc::Sender<v1::Input>, data: Input) -> Result<(), ()> {
-    input.send(v1::Input { data: Some(data) }).await.map_err(|_| ())
+pub(super) async fn to_pod(
+    input: &mpsc::Sender<v1::Input>,
+    data: Input,
+) -> Result<(), Disconnected> {
+    input.send(v1::Input { data: Some(data) }).await.map_err(|_| Disconnected)
 }
 
-async fn to_pod(input: &mpsc::Sender<v1::Input>, data: Input) -> Result<(), Disconnected> {
-    to_pod_input(input, data).await.map_err(|()| Disconnected)
+pub(super) async fn send_stdin(
+    input: &mpsc::Sender<v1::Input>,
+    data: &Bytes,
+) -> Result<(), Disconnected> {
+    for piece in data.chunks(MAX_INPUT) {
+        to_pod(input, Input::Stdin(data.slice_ref(piece))).await?;
+    }
+    Ok(())
 }
 
 /// `{"Width": 80, "Height": 24}`
@@ -226,20 +231,12 @@ struct Streams {
 async fn open(session: &mut Session, wanted: StdioOptions) -> Option<Streams> {
     let (mut stdin, mut stdout, mut stderr, mut status, mut resize) =
         (None, None, None, None, None);
-    let complete = |stdin: bool, stdout: bool, stderr: bool, status: bool, resize: bool| {
-        status
-            && (stdin || !wanted.stdin)
-            && (stdout || !wanted.stdout)
-            && (stderr || !wanted.stderr || wanted.tty)
-            && (resize || !wanted.tty)
-    };
-    while !complete(
-        stdin.is_some(),
-        stdout.is_some(),
-        stderr.is_some(),
-        status.is_some(),
-        resize.is_some(),
-    ) {
+    while status.is_none()
+        || (wanted.stdin && stdin.is_none())
+        || (wanted.stdout && stdout.is_none())
+        || (wanted.stderr && !wanted.tty && stderr.is_none())
+        || (wanted.tty && resize.is_none())
+    {
         let stream = session.accept().await?;
         match stream.header("streamtype") {
             "stdin" => stdin = Some(stream),
@@ -256,10 +253,8 @@ async fn open(session: &mut Session, wanted: StdioOptions) -> Option<Streams> {
 async fn pump_stdin(stdin: Option<SpdyStream>, input: &mpsc::Sender<v1::Input>) {
     let Some(mut stdin) = stdin else { return };
     while let Some(data) = stdin.data.recv().await {
-        for piece in data.chunks(MAX_INPUT) {
-            if to_pod(input, Input::Stdin(data.slice_ref(piece))).await.is_err() {
-                return;
-            }
+        if send_stdin(input, &data).await.is_err() {
+            return;
         }
     }
     let _ = to_pod(input, Input::End(true)).await;

@@ -215,10 +215,7 @@ impl Encoder {
         self.deflate
             .compress_vec(&0_u32.to_be_bytes(), &mut block, FlushCompress::Sync)
             .map_err(|_| SpdyError::Headers)?;
-        let mut body = BytesMut::new();
-        body.put_u32(stream);
-        body.extend_from_slice(&block);
-        Ok(control(SYN_REPLY, 0, &body))
+        Ok(control(SYN_REPLY, 0, &[&stream.to_be_bytes()[..], &block].concat()))
     }
 }
 
@@ -233,10 +230,7 @@ pub(super) fn data(stream: u32, data: &[u8], fin: bool) -> Bytes {
 pub(super) fn reset(stream: u32) -> Bytes {
     /// The stream is of no use any more.
     const CANCEL: u32 = 5;
-    let mut body = BytesMut::with_capacity(8);
-    body.put_u32(stream);
-    body.put_u32(CANCEL);
-    control(RST_STREAM, 0, &body)
+    control(RST_STREAM, 0, &[stream.to_be_bytes(), CANCEL.to_be_bytes()].concat())
 }
 
 pub(super) fn ping(id: u32) -> Bytes {

@@ -76,10 +76,7 @@ fn what_we_send_can_be_read() {
     for frame in [data(3, b"x", false), reset(1), control(9, 0, &[0; 8]), ping(9)] {
         decoder.push(&frame);
     }
-    let mut frames = Vec::new();
-    while let Some(frame) = decoder.next().unwrap() {
-        frames.push(frame);
-    }
+    let frames: Vec<_> = std::iter::from_fn(|| decoder.next().unwrap()).collect();
     assert_eq!(
         frames,
         [
@@ -92,25 +89,22 @@ fn what_we_send_can_be_read() {
 
 #[test]
 fn what_is_no_spdy_is_refused() {
-    let mut decoder = Decoder::default();
-    decoder.push(b"GET / HTTP/1.1\r\n\r\n");
+    let refusal = |bytes: &[u8]| {
+        let mut decoder = Decoder::default();
+        decoder.push(bytes);
+        decoder.next().err()
+    };
     // Read as a data frame of 0x202f20 bytes.
-    assert!(matches!(decoder.next(), Err(SpdyError::TooLarge(_))));
-    let mut decoder = Decoder::default();
-    decoder.push(&[0x80, 2, 0, 1, 0, 0, 0, 0]);
-    assert!(decoder.next().is_err());
-    let mut decoder = Decoder::default();
-    decoder.push(&control(SYN_STREAM, 0, b"\0\0\0\x01\0\0\0\0\0\0not compressed"));
-    assert_eq!(decoder.next(), Err(SpdyError::Headers));
-    let mut decoder = Decoder::default();
-    decoder.push(&control(PING, 0, b"\0"));
-    assert!(decoder.next().is_err());
+    assert!(matches!(refusal(b"GET / HTTP/1.1\r\n\r\n"), Some(SpdyError::TooLarge(_))));
+    assert!(refusal(&[0x80, 2, 0, 1, 0, 0, 0, 0]).is_some());
+    let plain = control(SYN_STREAM, 0, b"\0\0\0\x01\0\0\0\0\0\0not compressed");
+    assert_eq!(refusal(&plain), Some(SpdyError::Headers));
+    assert!(refusal(&control(PING, 0, b"\0")).is_some());
     let many = [("", ""); 1 + MAX_HEADER_COUNT as usize];
     let long = "x".repeat(2 * MAX_HEADERS);
     for headers in [&many[..], &[("a", long.as_str())][..]] {
-        let mut decoder = Decoder::default();
-        decoder.push(&open(&mut client(), 1, headers, false));
-        assert!(decoder.next().is_err(), "{} headers", headers.len());
+        let frame = open(&mut client(), 1, headers, false);
+        assert!(refusal(&frame).is_some(), "{} headers", headers.len());
     }
 }
 

@@ -1,6 +1,7 @@
 //! Changes to a cluster file (`cluster.json`), and the lock on its directory.
 
 use std::fs;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use nix::fcntl::{Flock, FlockArg};
@@ -24,7 +25,7 @@ pub struct Lock(#[expect(dead_code, reason = "held, not read")] Flock<fs::File>)
 pub fn lock(dir: &Path) -> Result<Lock> {
     let path = dir.join(".lock");
     let open = fs::OpenOptions::new().create(true).truncate(false).write(true).open(&path);
-    let file = open.map_err(|e| CliError::local(format!("cannot open {}: {e}", path.display())))?;
+    let file = open.map_err(|error| failed("open", &path, &error))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map(Lock).map_err(|_| {
         let dir = dir.display();
         CliError::local(format!("another `quorate up` or `quorate down` is running in {dir}"))
@@ -38,8 +39,7 @@ pub fn lock(dir: &Path) -> Result<Lock> {
 /// When it cannot be read or written.
 pub fn change(dir: &Path, change: impl FnOnce(&mut Map<String, Value>)) -> Result<()> {
     let path = dir.join(FILE);
-    let text = fs::read(&path)
-        .map_err(|e| CliError::local(format!("cannot read {}: {e}", path.display())))?;
+    let text = fs::read(&path).map_err(|error| failed("read", &path, &error))?;
     let mut file = serde_json::from_slice(&text)
         .map_err(|e| CliError::local(format!("{} is not a cluster file: {e}", path.display())))?;
     change(&mut file);
@@ -82,8 +82,16 @@ pub fn set_urls(file: &mut Map<String, Value>, member: &v1::Member) {
 /// # Errors
 /// When the disk refuses; the message names the file.
 pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> Result<()> {
-    replace_file(path, content, mode)
-        .map_err(|e| CliError::local(format!("cannot write {}: {e}", path.display())))
+    replace_file(path, content, mode).map_err(|error| failed("write", path, &error))
+}
+
+/// The first `limit` bytes of a text file.
+pub(crate) fn read_up_to(path: &Path, limit: u64) -> io::Result<String> {
+    io::read_to_string(fs::File::open(path)?.take(limit))
+}
+
+pub(crate) fn failed(verb: &str, path: &Path, error: &io::Error) -> CliError {
+    CliError::local(format!("cannot {verb} {}: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -189,13 +189,10 @@ pub fn for_user(
         }
         json!({"name": name, "context": context})
     };
-    let user = tls.map_or_else(
-        || json!({}),
-        |tls| {
-            let key = encode(sec1::from_pkcs8(&tls.key).as_deref().unwrap_or(&tls.key));
-            json!({"client-certificate-data": encode(&tls.cert), "client-key-data": key})
-        },
-    );
+    let user = tls.map_or(json!({}), |tls| {
+        let key = encode(sec1::from_pkcs8(&tls.key).as_deref().unwrap_or(&tls.key));
+        json!({"client-certificate-data": encode(&tls.cert), "client-key-data": key})
+    });
     Ok(json!({
         "apiVersion": "v1", "kind": "Config", "preferences": {},
         "current-context": DEFAULT_CONTEXT,

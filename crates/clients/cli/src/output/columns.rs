@@ -5,34 +5,29 @@ use std::str::FromStr;
 use quorate_objects::jsonpath::JsonPath;
 use serde_json::Value;
 
-use super::FormatError;
-
 /// Headings with their paths.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Columns(Vec<(String, JsonPath)>);
 
 impl FromStr for Columns {
-    type Err = FormatError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, FormatError> {
+    fn from_str(text: &str) -> Result<Self, String> {
         let column = |part: &str| {
-            let (heading, path) =
-                part.split_once(':').ok_or_else(|| FormatError::Column(part.to_owned()))?;
-            let path = path.trim_matches(['{', '}']);
-            Ok((heading.to_owned(), format!("{{{path}}}").parse().map_err(FormatError::JsonPath)?))
+            let invalid = || format!("{part:?} is not HEADING:.path in custom-columns");
+            let (heading, path) = part.split_once(':').ok_or_else(invalid)?;
+            Ok((heading.to_owned(), format!("{{{}}}", path.trim_matches(['{', '}'])).parse()?))
         };
-        text.split(',').map(column).collect::<Result<_, FormatError>>().map(Self)
+        text.split(',').map(column).collect::<Result<_, String>>().map(Self)
     }
 }
 
 impl Columns {
-    /// The headings.
     #[must_use]
     pub fn headings(&self) -> Vec<String> {
         self.0.iter().map(|(heading, _)| heading.clone()).collect()
     }
 
-    /// An object's cells.
     #[must_use]
     pub fn row(&self, object: &Value) -> Vec<String> {
         let cell = |(_, path): &(String, JsonPath)| {

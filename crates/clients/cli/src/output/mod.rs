@@ -57,38 +57,22 @@ pub enum Format {
     Columns(Columns),
 }
 
-/// Why the value of `-o` is invalid.
-#[derive(PartialEq, Debug, thiserror::Error)]
-pub enum FormatError {
-    #[error(
-        "unable to match a printer suitable for the output format {0:?}, allowed formats \
-         are: custom-columns, json, jsonpath, name, wide, yaml"
-    )]
-    Unknown(String),
-    #[error("{0:?} is not HEADING:.path in custom-columns")]
-    Column(String),
-    #[error("{0}")]
-    JsonPath(String),
-}
-
 impl FromStr for Format {
-    type Err = FormatError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, FormatError> {
-        match text {
-            "wide" => return Ok(Self::Wide),
-            "json" => return Ok(Self::Json),
-            "yaml" => return Ok(Self::Yaml),
-            "name" => return Ok(Self::Name),
-            _ => {}
+    fn from_str(text: &str) -> Result<Self, String> {
+        match (text, text.split_once('=')) {
+            ("wide", _) => Ok(Self::Wide),
+            ("json", _) => Ok(Self::Json),
+            ("yaml", _) => Ok(Self::Yaml),
+            ("name", _) => Ok(Self::Name),
+            (_, Some(("jsonpath", template))) => template.parse().map(Self::JsonPath),
+            (_, Some(("custom-columns", columns))) => columns.parse().map(Self::Columns),
+            _ => Err(format!(
+                "unable to match a printer suitable for the output format {text:?}, allowed formats \
+                 are: custom-columns, json, jsonpath, name, wide, yaml"
+            )),
         }
-        if let Some(template) = text.strip_prefix("jsonpath=") {
-            return template.parse().map(Self::JsonPath).map_err(FormatError::JsonPath);
-        }
-        if let Some(columns) = text.strip_prefix("custom-columns=") {
-            return columns.parse().map(Self::Columns);
-        }
-        Err(FormatError::Unknown(text.to_owned()))
     }
 }
 
@@ -100,7 +84,7 @@ mod tests {
     fn formats() {
         assert_eq!("wide".parse(), Ok(Format::Wide));
         assert!(matches!("jsonpath={.a}".parse(), Ok(Format::JsonPath(_))));
-        assert!("xml".parse::<Format>().unwrap_err().to_string().contains("allowed formats"));
+        assert!("xml".parse::<Format>().unwrap_err().contains("allowed formats"));
         assert!("jsonpath={.a".parse::<Format>().is_err());
     }
 }

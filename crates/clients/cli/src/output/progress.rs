@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use super::escape;
 
-/// Prints steps.
 pub struct Progress {
     terminal: bool,
     start: Instant,

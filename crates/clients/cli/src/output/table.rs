@@ -1,7 +1,15 @@
 //! Table layout: each column is as wide as its widest cell, with three spaces between columns.
 //! Control characters in cells are escaped, so a row is always one line.
 
+use std::fmt::Display;
+
 use super::escape;
+
+/// A row of cells of any types.
+#[must_use]
+pub fn row(cells: &[&dyn Display]) -> Vec<String> {
+    cells.iter().map(ToString::to_string).collect()
+}
 
 /// Lays rows out. The last column is not padded.
 #[must_use]
@@ -25,34 +33,22 @@ pub struct StreamingTable {
 impl StreamingTable {
     /// Lays the next rows out.
     pub fn render(&mut self, rows: &[Vec<String>]) -> String {
-        let mut text = String::new();
         for row in rows {
-            fit(&mut self.widths, row);
+            self.widths.resize(self.widths.len().max(row.len()), 0);
+            for (width, cell) in self.widths.iter_mut().zip(row) {
+                *width = (*width).max(escape::line(cell).chars().count());
+            }
         }
-        for row in rows {
-            push_row(&mut text, row, &self.widths);
-        }
-        text
+        let line = |row: &Vec<String>| {
+            let padded = row.iter().enumerate().map(|(at, cell)| {
+                let width = if at + 1 < row.len() { self.widths[at] + 3 } else { 0 };
+                let cell = escape::line(cell);
+                format!("{cell}{}", " ".repeat(width.saturating_sub(cell.chars().count())))
+            });
+            padded.collect::<String>() + "\n"
+        };
+        rows.iter().map(line).collect()
     }
-}
-
-fn fit(widths: &mut Vec<usize>, row: &[String]) {
-    widths.resize(widths.len().max(row.len()), 0);
-    for (width, cell) in widths.iter_mut().zip(row) {
-        *width = (*width).max(escape::line(cell).chars().count());
-    }
-}
-
-fn push_row(text: &mut String, row: &[String], widths: &[usize]) {
-    for (i, cell) in row.iter().enumerate() {
-        let cell = escape::line(cell);
-        text.push_str(&cell);
-        if i + 1 < row.len() {
-            let padding = widths[i].saturating_sub(cell.chars().count()) + 3;
-            text.extend(std::iter::repeat_n(' ', padding));
-        }
-    }
-    text.push('\n');
 }
 
 #[cfg(test)]

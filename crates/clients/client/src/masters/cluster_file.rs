@@ -22,7 +22,6 @@ pub const FAILOVER_PORT_OFFSET: u16 = 100;
 pub struct MasterEntry {
     pub name: String,
     /// Its process id; absent when it is not of this machine.
-    #[serde(default)]
     pub pid: Option<u32>,
     /// Where clients reach it.
     pub url: String,
@@ -39,7 +38,6 @@ pub struct MasterEntry {
 pub struct NodeEntry {
     pub name: String,
     /// Its process id; absent when it is not of this machine.
-    #[serde(default)]
     pub pid: Option<u32>,
     /// Where it keeps its state.
     #[serde(default)]
@@ -56,7 +54,6 @@ pub struct NodeEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct EndpointEntry {
     /// Its process id; absent when it is not of this machine.
-    #[serde(default)]
     pub pid: Option<u32>,
     /// Where clients reach it.
     pub url: String,
@@ -76,7 +73,6 @@ pub struct ClusterFile {
     #[serde(default)]
     pub nodes: Vec<NodeEntry>,
     /// For clients that know one server only.
-    #[serde(default)]
     pub endpoint: Option<EndpointEntry>,
     /// The folder that holds the file.
     #[serde(skip)]

@@ -77,13 +77,8 @@ impl JoinToken {
     ) -> Result<v1::JoinResponse, ClientError> {
         let pool = Pool::new(&self.masters, Some(&Tls::anonymous(&self.ca)))?;
         let bearer = format!("Bearer {}", self.token).parse::<MetadataValue<Ascii>>();
-        let bearer = bearer.map_err(|_| {
-            ClientError::new(
-                Code::InvalidArgument,
-                "BadRequest",
-                "the join token contains invalid characters",
-            )
-        })?;
+        let bearer = bearer
+            .map_err(|_| ClientError::bad_request("the join token contains invalid characters"))?;
         // A certificate may be made twice, a member not.
         let retry_policy = match machine {
             Machine::Node(_) => RetryPolicy::Safe,

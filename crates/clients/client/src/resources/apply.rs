@@ -109,7 +109,7 @@ impl Client {
     /// A manifest's kind, and its object in the manifest's version if it exists.
     async fn live(&self, manifest: &Value) -> Result<(&'static Kind, Option<Object>), ClientError> {
         let text = |pointer| manifest.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-        let bad = |text: String| ClientError::new(Code::InvalidArgument, "BadRequest", text);
+        let bad = |text: String| ClientError::bad_request(text);
         let (api_version, kind) = (text("/apiVersion"), text("/kind"));
         let found = self.find_kind(api_version, kind).await?.ok_or_else(|| {
             bad(format!("no matches for kind {kind:?} in version {api_version:?}"))

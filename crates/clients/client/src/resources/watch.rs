@@ -258,13 +258,8 @@ impl Watch {
         self.skipped.retain(|skipped| *skipped != index);
         if since.elapsed() >= self.retry_timeout && self.skipped.is_empty() {
             let tried = self.problems.iter().flatten().cloned().collect();
-            return Err(all_masters_failed(
-                "watch",
-                tried,
-                None,
-                pool.fallback.as_deref(),
-                pool.hints.standbys(),
-            ));
+            let (fallback, standbys) = (pool.fallback.as_deref(), pool.hints.standbys());
+            return Err(all_masters_failed("watch", tried, None, fallback, standbys));
         }
         sleep(jittered(self.backoff.next_delay())).await;
         Ok(())

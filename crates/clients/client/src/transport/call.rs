@@ -143,13 +143,8 @@ impl<'a> CallState<'a> {
         }
         let reached = tried.iter().filter(|attempt| attempt.reached).count();
         tracing::debug!(what = self.what, reached, "failed to complete the request on any master");
-        all_masters_failed(
-            self.what,
-            tried,
-            self.leader,
-            pool.fallback.as_deref(),
-            pool.hints.standbys(),
-        )
+        let (fallback, standbys) = (pool.fallback.as_deref(), pool.hints.standbys());
+        all_masters_failed(self.what, tried, self.leader, fallback, standbys)
     }
 }
 

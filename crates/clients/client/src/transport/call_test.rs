@@ -130,11 +130,8 @@ async fn only_the_first_write_to_a_machine_that_is_gone_is_in_doubt() {
 async fn a_slow_master_is_waited_for_and_so_is_a_network_that_reaches_none() {
     let waits = async |gone| {
         let (_ports, pool) = machines(gone);
-        assert_eq!(
-            answered(&pool, RetryPolicy::Unsafe, LATE).await.expect("the first"),
-            0,
-            "{gone:?}"
-        );
+        let attempt = answered(&pool, RetryPolicy::Unsafe, LATE).await.expect("the first");
+        assert_eq!(attempt, 0, "{gone:?}");
     };
     tokio::join!(waits([false, false]), waits([false, true]), waits([true, true]));
 }

@@ -9,7 +9,6 @@ use quorate_host::Dial as _;
 use quorate_pki::{LiveTls, Tls};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
-use tonic::Code;
 use tonic::transport::{ClientTlsConfig, Endpoint, Uri};
 
 use super::channel::{Channel, Settings};
@@ -103,7 +102,7 @@ impl Pool {
     ) -> Result<Self, ClientError> {
         if urls.is_empty() {
             let text = "no masters are configured; pass --cluster or set QUORATE_CLUSTER";
-            return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
+            return Err(ClientError::bad_request(text));
         }
         let masters = urls.iter().map(|url| connect(url, tls, &settings));
         let masters = masters.collect::<Result<_, _>>()?;
@@ -219,8 +218,7 @@ impl Pool {
 
 fn endpoint(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Endpoint, ClientError> {
     let bad = |problem: String| {
-        let text = format!("{url:?} is not a valid master URL: {problem}");
-        ClientError::new(Code::InvalidArgument, "BadRequest", text)
+        ClientError::bad_request(format!("{url:?} is not a valid master URL: {problem}"))
     };
     let mut endpoint = Endpoint::from_shared(url.to_owned())
         .map_err(|e| bad(e.to_string()))?

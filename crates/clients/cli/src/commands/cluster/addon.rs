@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::commands::release::is_older;
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, unless_absent};
 
 const TRAEFIK: &str = include_str!("../../../../../../deploy/addons/traefik.yaml");
 /// Where an addon's only workload names its image.
@@ -121,12 +121,9 @@ impl Name {
     async fn installed(self, client: &Client) -> Result<Option<(&'static Kind, String)>> {
         let name = self.as_str();
         for kind in [&kinds::DAEMON_SET, &kinds::DEPLOYMENT] {
-            let workload = match Box::pin(client.get(kind, name, name)).await {
-                Ok(workload) => workload.value,
-                Err(error) if error.is_not_found() => continue,
-                Err(error) => return Err(error.into()),
-            };
-            let containers = workload["spec"]["template"]["spec"]["containers"].as_array();
+            let found = unless_absent(Box::pin(client.get(kind, name, name)).await)?;
+            let Some(workload) = found else { continue };
+            let containers = workload.value["spec"]["template"]["spec"]["containers"].as_array();
             let own = containers.into_iter().flatten().find(|it| it["name"] == name);
             let Some(image) = own.and_then(|it| it["image"].as_str()) else {
                 return Err(CliError::local(format!(

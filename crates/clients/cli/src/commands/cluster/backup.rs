@@ -155,16 +155,9 @@ fn to_json(backup: &v1::Backup) -> Value {
 
 fn render(backups: &[v1::Backup], now: i64) -> String {
     let headings = ["MASTER", "AGE", "REVISION", "SIZE", "REASON", "LOCATION"];
-    let mut rows = vec![headings.map(str::to_owned).to_vec()];
-    for backup in backups {
-        rows.push(vec![
-            backup.master.clone(),
-            time::duration(now - backup.created),
-            backup.revision.to_string(),
-            bytes(backup.bytes),
-            backup.reason.clone(),
-            backup.location.clone(),
-        ]);
-    }
-    table::render(&rows)
+    let rows = backups.iter().map(|it| {
+        let (age, size) = (time::duration(now - it.created), bytes(it.bytes));
+        table::row(&[&it.master, &age, &it.revision, &size, &it.reason, &it.location])
+    });
+    table::with_headings(&headings, rows)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate_client::Client;
 use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
-use quorate_proto::v1::{self, EncryptionStatusResponse};
+use quorate_proto::v1::EncryptionStatusResponse;
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -28,12 +28,6 @@ pub enum Encryption {
     Rotate,
 }
 
-/// A master that has answered.
-struct Master {
-    member: v1::Member,
-    status: EncryptionStatusResponse,
-}
-
 impl Encryption {
     pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
@@ -51,18 +45,17 @@ async fn status(client: &Client) -> Result<()> {
     let mut members = client.members().await?;
     // The first one counts the values.
     members.sort_by_key(|member| member.leader);
-    let (mut masters, mut problems) = (Vec::<Master>::new(), Vec::new());
+    let (mut masters, mut problems) = (Vec::new(), Vec::new());
     for member in members {
         let (name, counts) = (member.name.clone(), masters.is_empty());
-        let answer =
-            async { client.of_member(&member, STATUS_TIMEOUT)?.encryption_status(counts).await }
-                .await;
-        match answer {
+        let ask =
+            async { client.of_member(&member, STATUS_TIMEOUT)?.encryption_status(counts).await };
+        match ask.await {
             Ok(status) => {
                 if !status.source_error.is_empty() {
                     problems.push(format!("{name}: {}", status.source_error));
                 }
-                masters.push(Master { member, status });
+                masters.push((member.name, status));
             }
             Err(error) => {
                 let remedy = super::members::standby_remedy(&member);
@@ -74,8 +67,9 @@ async fn status(client: &Client) -> Result<()> {
     if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
 }
 
-fn show(masters: &[Master]) -> Result<()> {
-    let Some(Master { status, .. }) = masters.first() else { return Ok(()) };
+/// Takes the names and the answers of the masters.
+fn show(masters: &[(String, EncryptionStatusResponse)]) -> Result<()> {
+    let Some((_, status)) = masters.first() else { return Ok(()) };
     let id = &status.active_key;
     print::line(&match (id.is_empty(), is_finished(status)) {
         (true, _) => "Encryption: disabled; `quorate encryption enable` turns it on".to_owned(),
@@ -89,9 +83,9 @@ fn show(masters: &[Master]) -> Result<()> {
         print::line(&format!("Values {form}: {count}"))?;
     }
     let mut rows = vec![["MASTER", "KEYS", "SOURCE"].map(str::to_owned).to_vec()];
-    for Master { member, status, .. } in masters {
+    for (name, status) in masters {
         let source = if status.key_command { "command" } else { status.key_file.as_str() };
-        let cells = [member.name.clone(), status.key_ids.join(","), source.to_owned()];
+        let cells = [name.clone(), status.key_ids.join(","), source.to_owned()];
         rows.push(cells.map(|cell| if cell.is_empty() { "<none>".into() } else { cell }).to_vec());
     }
     print::text(&format!("\n{}", table::render(&rows)))

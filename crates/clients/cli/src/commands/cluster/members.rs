@@ -86,11 +86,8 @@ impl Members {
                 print::line(&format!("{name} promoted to voter"))?;
             }
             Self::Update { name, peer_url, client_url } => {
-                let request = v1::UpdateMemberRequest {
-                    name,
-                    peer_url: peer_url.unwrap_or_default(),
-                    client_url: client_url.unwrap_or_default(),
-                };
+                let [peer_url, client_url] = [peer_url, client_url].map(Option::unwrap_or_default);
+                let request = v1::UpdateMemberRequest { name, peer_url, client_url };
                 let member = client.update_member(request).await?;
                 record(context, |file| file::set_urls(file, &member));
                 let v1::Member { name, client_url, peer_url, .. } = member;
@@ -174,17 +171,14 @@ fn record(context: &Context, change: impl FnOnce(&mut Map<String, Value>)) {
 async fn list(client: &Client, json: bool) -> Result<()> {
     let members = client.members().await?;
     if json {
-        let all: Vec<_> = members
-            .iter()
-            .map(|m| {
-                serde_json::json!({
-                    "id": m.id, "name": m.name, "peerUrl": m.peer_url, "clientUrl": m.client_url,
-                    "learner": m.learner, "leader": m.leader, "lag": m.lag,
-                    "zone": m.zone, "standby": m.standby, "leaderPriority": m.priority(),
-                })
+        let all = members.iter().map(|m| {
+            serde_json::json!({
+                "id": m.id, "name": m.name, "peerUrl": m.peer_url, "clientUrl": m.client_url,
+                "learner": m.learner, "leader": m.leader, "lag": m.lag,
+                "zone": m.zone, "standby": m.standby, "leaderPriority": m.priority(),
             })
-            .collect();
-        return print::line(&format!("{:#}", Value::from(all)));
+        });
+        return print::line(&format!("{:#}", all.collect::<Value>()));
     }
     let mut rows = vec![["NAME", "ROLE", "CLIENTS", "PEERS"].map(str::to_owned).to_vec()];
     for member in &members {
@@ -194,8 +188,7 @@ async fn list(client: &Client, json: bool) -> Result<()> {
             (_, true) => "learner",
             _ => "follower",
         };
-        let v1::Member { name, client_url, peer_url, .. } = member.clone();
-        rows.push(vec![name, role.to_owned(), client_url, peer_url]);
+        rows.push(table::row(&[&member.name, &role, &member.client_url, &member.peer_url]));
     }
     let extra: Vec<_> = members.iter().map(|it| (it.zone.as_str(), Some(it.priority()))).collect();
     super::member_columns::append(&mut rows, &extra);

@@ -1,6 +1,5 @@
 //! The `notify` command: edits the Secret with the receivers, and never prints a URL.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +11,8 @@ use quorate_objects::k8s_openapi::api::core::v1::Secret;
 use quorate_objects::{duration, names};
 
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, unless_absent};
+use crate::local::file::read_up_to;
 use crate::output::{print, table};
 
 /// More than any valid URL.
@@ -129,25 +129,19 @@ fn unknown() -> CliError {
 }
 
 fn read_url(path: &Path) -> Result<String> {
-    let mut text = String::new();
     // The error omits the path, which may be a URL that was given to the wrong flag.
-    std::fs::File::open(path)
-        .and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text))
+    let text = read_up_to(path, MAX_FILE_BYTES)
         .map_err(|error| CliError::local(format!("cannot read --url-file: {error}")))?;
     Ok(text.trim().to_owned())
 }
 
 async fn load(client: &Client) -> Result<Secret> {
     let (namespace, name) = SECRET;
-    match Box::pin(client.get_as::<Secret>(namespace, name)).await {
-        Err(error) if error.is_not_found() => {
-            let mut secret = Secret::default();
-            secret.metadata.namespace = Some(namespace.to_owned());
-            secret.metadata.name = Some(name.to_owned());
-            Ok(secret)
-        }
-        found => Ok(found?),
-    }
+    let mut secret: Secret =
+        unless_absent(Box::pin(client.get_as(namespace, name)).await)?.unwrap_or_default();
+    secret.metadata.namespace = Some(namespace.to_owned());
+    secret.metadata.name = Some(name.to_owned());
+    Ok(secret)
 }
 
 /// Fails if somebody else has changed the Secret since it was loaded.

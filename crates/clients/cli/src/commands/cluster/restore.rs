@@ -11,6 +11,7 @@ use quorate_client::v1::{Member, RestoreObject, RestoreResponse, RestoreSelectio
 
 use crate::context::Context;
 use crate::error::{CliError, Result, ServerOnly};
+use crate::local::file::failed;
 use crate::output::{print, table};
 use crate::resource::{self, Target};
 use crate::terminal;
@@ -80,9 +81,7 @@ impl Restore {
             Ok(_) => Ok(()),
             Err(error) if error.is::<ServerOnly>() => File::open(&self.file)
                 .and_then(|file| BufReader::new(file).fill_buf().map(|_| ()))
-                .map_err(|error| {
-                    CliError::local(format!("cannot read {}: {error}", self.file.display()))
-                }),
+                .map_err(|error| failed("read", &self.file, &error)),
             Err(error) => Err(error.into()),
         }
     }

@@ -67,9 +67,7 @@ impl KeyFlags {
             return keys.map(Some).map_err(|error| CliError::local(error.to_string()));
         }
         // These commands need no cluster, and the hooks report what is wrong or missing.
-        let Ok(cluster) = context.discover() else {
-            return Ok(None);
-        };
+        let Ok(cluster) = context.discover() else { return Ok(None) };
         let source = KeySource::File(cluster.folder.join("pki").join(KEY_FILE));
         let Ok(keys) = Keys::load(source).await else { return Ok(None) };
         let Ok(summary) = (context.hooks.inspect_snapshot)(snapshot.to_owned()) else {

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use quorate_client::{DeleteOptions, JoinToken, ListOptions, WriteOptions};
+use quorate_client::{DeleteOptions, JoinToken, WriteOptions};
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::k8s_openapi::api::core::v1::Secret;
 use quorate_objects::{duration, kinds, time};
 use tokio::time::{Instant, sleep};
 
-use crate::context::{Context, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::{CliError, Result};
 use crate::output::{print, table};
 
@@ -106,12 +106,9 @@ async fn create(context: &Context, role: Role, ttl: Duration) -> Result<()> {
 }
 
 async fn list(context: &Context) -> Result<()> {
-    let options = ListOptions {
-        namespace: bootstrap_token::NAMESPACE.to_owned(),
-        fields: format!("type={}", bootstrap_token::TYPE),
-        ..ListOptions::default()
-    };
-    let (_, secrets) = list_all(&context.client()?, &kinds::SECRET, options).await?;
+    let tokens = Selectors::of_fields(format!("type={}", bootstrap_token::TYPE));
+    let secrets =
+        tokens.list(&context.client()?, &kinds::SECRET, bootstrap_token::NAMESPACE).await?;
     let mut rows = vec![["ID", "ROLE", "EXPIRES"].map(str::to_owned).to_vec()];
     for secret in secrets {
         let secret: Secret = serde_json::from_value(secret.value)

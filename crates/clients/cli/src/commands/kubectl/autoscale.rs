@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::commands::kubectl::create::WriteFlags;
+use crate::commands::kubectl::scale::SCALABLE;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::resource;
@@ -41,9 +42,7 @@ impl Autoscale {
         let client = context.client()?;
         for target in resource::parse(&self.what)? {
             let kind = target.kind;
-            if !["Deployment", "ReplicaSet", "ReplicationController", "StatefulSet"]
-                .contains(&kind.kind)
-            {
+            if !SCALABLE.contains(&kind.kind) {
                 return Err(CliError::local(format!("cannot autoscale a {}", kind.singular)));
             }
             let Some(name) = target.name else {
@@ -57,14 +56,10 @@ impl Autoscale {
     }
 
     fn autoscaler(&self, api_version: &str, kind: &str, namespace: &str, name: &str) -> Value {
-        let mut metrics = Vec::new();
         let percent = self.cpu_percent.map(|percent| format!("{percent}%"));
-        if let Some(amount) = percent.as_ref().or(self.cpu.as_ref()) {
-            metrics.push(metric("cpu", amount));
-        }
-        if let Some(amount) = &self.memory {
-            metrics.push(metric("memory", amount));
-        }
+        let cpu = percent.as_ref().or(self.cpu.as_ref()).map(|amount| metric("cpu", amount));
+        let memory = self.memory.as_ref().map(|amount| metric("memory", amount));
+        let metrics: Vec<Value> = cpu.into_iter().chain(memory).collect();
         let target = json!({"apiVersion": api_version, "kind": kind, "name": name});
         let mut spec = json!({"scaleTargetRef": target, "maxReplicas": self.max});
         if let Some(min) = self.min {
@@ -102,10 +97,8 @@ mod tests {
         let metrics = &value["spec"]["metrics"];
         assert_eq!(metrics[0]["resource"]["target"]["averageUtilization"], 70);
         assert_eq!(metrics[1]["resource"]["target"]["averageValue"], "200Mi");
-        assert_eq!(
-            (&value["spec"]["minReplicas"], &value["metadata"]["name"]),
-            (&json!(2), &json!("web"))
-        );
+        assert_eq!(value["spec"]["minReplicas"], 2);
+        assert_eq!(value["metadata"]["name"], "web");
         assert!(parse::<Autoscale>("deploy/web").is_err(), "--max is needed");
     }
 }

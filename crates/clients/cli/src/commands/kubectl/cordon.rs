@@ -2,12 +2,12 @@
 
 use clap::Args;
 use quorate_client::{PatchOptions, PatchType};
+use quorate_objects::kinds;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::error::Result;
 use crate::output::print;
-use crate::resource;
 
 /// Arguments of `quorate cordon` and `quorate uncordon`.
 #[derive(Args, Debug)]
@@ -25,7 +25,7 @@ impl Cordon {
 
 pub async fn set(context: &Context, nodes: &[String], unschedulable: bool) -> Result<()> {
     let client = context.client()?;
-    let kind = resource::by_name("nodes")?;
+    let kind = &kinds::NODE;
     let done = if unschedulable { "cordoned" } else { "uncordoned" };
     for name in nodes {
         let name = name.strip_prefix("node/").unwrap_or(name);

@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes};
 use clap::Args;
 use quorate_client::v1::ExecOptions;
 use quorate_client::v1::output::Data;
-use quorate_client::{Client, PodStream};
+use quorate_client::{Client, PodOutput, PodStream};
 use tokio::sync::mpsc;
 
 use crate::context::Context;
@@ -48,10 +48,9 @@ impl Location {
         else {
             return Ok(Self::Local(PathBuf::from(text)));
         };
-        let (namespace, pod) = match pod.split_once('/') {
-            Some((namespace, pod)) => (Some(namespace.to_owned()), pod),
-            None => (None, pod),
-        };
+        let (namespace, pod) = pod
+            .split_once('/')
+            .map_or((None, pod), |(namespace, pod)| (Some(namespace.to_owned()), pod));
         if pod.is_empty() || pod.contains('/') || path.is_empty() {
             return Err(CliError::local(format!("{text:?} is not [NAMESPACE/]POD:PATH")));
         }
@@ -72,18 +71,16 @@ impl Cp {
         match (Location::parse(&self.source)?, Location::parse(&self.destination)?) {
             (Location::Local(source), Location::Pod { namespace, pod, path }) => {
                 let container = self.find(context, namespace, &pod).await?;
-                container.upload(&source, &path, self.no_preserve).await?;
+                container.upload(&source, &path, self.no_preserve).await
             }
             (Location::Pod { namespace, pod, path }, Location::Local(destination)) => {
                 let container = self.find(context, namespace, &pod).await?;
-                container.download(&path, &destination, self.no_preserve).await?;
+                container.download(&path, &destination, self.no_preserve).await
             }
-            _ => {
-                let text = "one argument must be [NAMESPACE/]POD:PATH and the other a local path";
-                return Err(CliError::local(text));
-            }
+            _ => Err(CliError::local(
+                "one argument must be [NAMESPACE/]POD:PATH and the other a local path",
+            )),
         }
-        Ok(())
     }
 
     async fn find(
@@ -188,10 +185,7 @@ impl Container {
 }
 
 /// Passes output on until the end; an error when the program failed.
-async fn outcome(
-    output: &mut quorate_client::PodOutput,
-    sink: Option<mpsc::Sender<Bytes>>,
-) -> Result<()> {
+async fn outcome(output: &mut PodOutput, sink: Option<mpsc::Sender<Bytes>>) -> Result<()> {
     let mut stderr = Vec::new();
     while let Some(data) = output.next().await? {
         match data {
@@ -256,10 +250,8 @@ struct ChunkReader {
 impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.present.is_empty() {
-            match self.pieces.blocking_recv() {
-                Some(piece) => self.present = piece,
-                None => return Ok(0),
-            }
+            let Some(piece) = self.pieces.blocking_recv() else { return Ok(0) };
+            self.present = piece;
         }
         let count = buffer.len().min(self.present.len());
         self.present.copy_to_slice(&mut buffer[..count]);

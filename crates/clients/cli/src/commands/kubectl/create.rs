@@ -1,7 +1,7 @@
 //! The `create` command: creates objects from manifests, or a Deployment, Job, CronJob, Namespace
 //! or ConfigMap from flags. Also the flags shared by all commands that write objects.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -152,7 +152,6 @@ impl Create {
 }
 
 impl WriteFlags {
-    /// For the client.
     pub fn options(&self) -> WriteOptions {
         WriteOptions { dry_run: self.dry_run == "server", ..WriteOptions::default() }
     }
@@ -200,7 +199,11 @@ impl WriteFlags {
 
 impl Resource {
     async fn object(self, client: &Client, namespace: &str) -> Result<(Value, WriteFlags)> {
-        match self {
+        let object = |api_version: &str, kind: &str, name: &str, field: &str, content: Value| {
+            let metadata = json!({"name": name, "namespace": namespace});
+            json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, field: content})
+        };
+        Ok(match self {
             Self::Job { name, from: Some(from), write, .. } => {
                 let target = [from];
                 let [Target { kind, name: Some(from) }] = resource::parse(&target)?[..] else {
@@ -209,100 +212,65 @@ impl Resource {
                 if kind.kind != "CronJob" {
                     return Err(CliError::local("from must be an existing cronjob"));
                 }
-                let cron_job = client.get(kind, namespace, from).await?;
-                Ok((job_from(&name, &cron_job.value), write))
+                (job_from(&name, &client.get(kind, namespace, from).await?.value), write)
             }
             Self::Job { name, image, from: None, write, command } => {
-                let image = image.unwrap_or_default();
-                let metadata = json!({"name": name, "namespace": namespace});
-                let template = ended_template(&name, &image, "Never", &command);
-                let value = json!({
-                    "apiVersion": "batch/v1", "kind": "Job", "metadata": metadata,
-                    "spec": {"template": template},
-                });
-                Ok((value, write))
+                let spec = job_spec(&name, &image.unwrap_or_default(), "Never", &command);
+                (object("batch/v1", "Job", &name, "spec", spec), write)
             }
             Self::Cronjob { name, image, schedule, restart, write, command } => {
-                let metadata = json!({"name": name, "namespace": namespace});
-                let template = ended_template(&name, &image, &restart, &command);
-                let job = json!({"metadata": {"name": name}, "spec": {"template": template}});
-                let value = json!({
-                    "apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata,
-                    "spec": {"schedule": schedule, "jobTemplate": job},
-                });
-                Ok((value, write))
+                let spec = job_spec(&name, &image, &restart, &command);
+                let job = json!({"metadata": {"name": name}, "spec": spec});
+                let spec = json!({"schedule": schedule, "jobTemplate": job});
+                (object("batch/v1", "CronJob", &name, "spec", spec), write)
             }
-            Self::Namespace { name, write } => Ok((
+            Self::Namespace { name, write } => (
                 json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}),
                 write,
-            )),
+            ),
             Self::Deployment { name, image, replicas, port, write, command } => {
-                let value = deployment(&name, namespace, &image, replicas, port, &command);
-                Ok((value, write))
+                let of_image = |it: &String| container(&container_name(it), it, port, &command);
+                let (labels, containers) =
+                    (json!({"app": name}), Value::from_iter(image.iter().map(of_image)));
+                let spec = json!({
+                    "replicas": replicas,
+                    "selector": {"matchLabels": labels},
+                    "template": {"metadata": {"labels": labels}, "spec": {"containers": containers}},
+                });
+                let mut value = object("apps/v1", "Deployment", &name, "spec", spec);
+                value["metadata"]["labels"] = labels;
+                (value, write)
             }
             Self::Configmap { name, from_literal, from_file, write } => {
                 let data = config_data(&from_literal, &from_file)?;
-                let metadata = json!({"name": name, "namespace": namespace});
-                let value = json!({
-                    "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data,
-                });
-                Ok((value, write))
+                (object("v1", "ConfigMap", &name, "data", data), write)
             }
-        }
+        })
     }
 }
 
-fn deployment(
-    name: &str,
-    namespace: &str,
-    images: &[String],
-    replicas: u32,
-    port: Option<u16>,
-    command: &[String],
-) -> Value {
-    let container = |image: &String| {
-        let mut container = json!({"name": container_name(image), "image": image});
-        if let Some(port) = port {
-            container["ports"] = json!([{"containerPort": port}]);
-        }
-        if !command.is_empty() {
-            container["command"] = json!(command);
-        }
-        container
-    };
-    let labels = json!({"app": name});
-    json!({
-        "apiVersion": "apps/v1",
-        "kind": "Deployment",
-        "metadata": {"name": name, "namespace": namespace, "labels": labels},
-        "spec": {
-            "replicas": replicas,
-            "selector": {"matchLabels": labels},
-            "template": {
-                "metadata": {"labels": labels},
-                "spec": {"containers": images.iter().map(container).collect::<Vec<_>>()},
-            },
-        },
-    })
-}
-
-/// A template of pods that end.
-fn ended_template(name: &str, image: &str, restart: &str, command: &[String]) -> Value {
+pub(super) fn container(name: &str, image: &str, port: Option<u16>, command: &[String]) -> Value {
     let mut container = json!({"name": name, "image": image});
+    if let Some(port) = port {
+        container["ports"] = json!([{"containerPort": port}]);
+    }
     if !command.is_empty() {
         container["command"] = json!(command);
     }
-    json!({"spec": {"restartPolicy": restart, "containers": [container]}})
+    container
+}
+
+fn job_spec(name: &str, image: &str, restart: &str, command: &[String]) -> Value {
+    let containers = [container(name, image, None, command)];
+    json!({"template": {"spec": {"restartPolicy": restart, "containers": containers}}})
 }
 
 /// A job that runs now what a cron job runs at its times, and belongs to it.
 fn job_from(name: &str, cron_job: &Value) -> Value {
     let template = &cron_job["spec"]["jobTemplate"];
     let metadata = &cron_job["metadata"];
+    // Null becomes a map on assignment.
     let mut annotations = template["metadata"]["annotations"].clone();
-    if !annotations.is_object() {
-        annotations = json!({});
-    }
     annotations["cronjob.kubernetes.io/instantiate"] = json!("manual");
     let owner = json!({"apiVersion": "batch/v1", "kind": "CronJob", "name": metadata["name"],
         "uid": metadata["uid"], "controller": true});
@@ -341,17 +309,11 @@ fn config_data(literals: &[String], files: &[String]) -> Result<Value> {
         add(key, text.to_owned())?;
     }
     for file in files {
-        let (key, path) = match file.split_once('=') {
-            Some((key, path)) => (key.to_owned(), path),
-            None => {
-                let name =
-                    PathBuf::from(file).file_name().map(|n| n.to_string_lossy().into_owned());
-                (name.unwrap_or_default(), file.as_str())
-            }
-        };
+        let name = Path::new(file).file_name().unwrap_or_default().to_string_lossy();
+        let (key, path) = file.split_once('=').unwrap_or((&name, file));
         let text = std::fs::read_to_string(path)
             .map_err(|e| CliError::local(format!("cannot read {path}: {e}")))?;
-        add(&key, text)?;
+        add(key, text)?;
     }
     Ok(data)
 }

@@ -11,7 +11,7 @@ use quorate_objects::Kind;
 use quorate_objects::duration;
 use tokio::time::{Instant, timeout_at};
 
-use crate::context::{Context, Selectors, bounded, list_all};
+use crate::context::{Context, Selectors, bounded};
 use crate::error::{CliError, Result};
 use crate::manifests::{self, Input, Item, Items};
 use crate::object_watch::ObjectWatch;
@@ -72,11 +72,6 @@ struct ObjectRef {
     name: String,
 }
 
-struct PendingDeletion {
-    victim: ObjectRef,
-    uid: String,
-}
-
 impl Delete {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         self.selectors.check()?;
@@ -100,7 +95,7 @@ impl Delete {
         for victim in victims {
             match self.delete(&client, &victim, grace).await {
                 Ok(None) => {}
-                Ok(Some(uid)) => dying.push(PendingDeletion { victim, uid }),
+                Ok(Some(uid)) => dying.push((victim, uid)),
                 Err(error) if error.is_not_found() && self.may_be_gone() => {}
                 Err(CliError::BrokenPipe) => return Err(CliError::BrokenPipe),
                 Err(error) => {
@@ -110,7 +105,13 @@ impl Delete {
             }
         }
         if self.wait {
-            self.wait_gone(&client, &dying).await?;
+            let deadline = Instant::now() + bounded(self.timeout);
+            for (victim, uid) in &dying {
+                timeout_at(deadline, gone(&client, victim, uid)).await.map_err(|_| {
+                    let name = resource::reference(victim.kind, &victim.name);
+                    CliError::local(format!("timed out waiting for the deletion of {name}"))
+                })??;
+            }
         }
         Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
@@ -218,13 +219,12 @@ impl Delete {
                      (-l) or --all",
                 ));
             }
-            let (_, found) = list_all(client, kind, self.selectors.options(namespace)).await?;
-            let victim = |o: quorate_client::Object| ObjectRef {
+            let found = self.selectors.list(client, kind, namespace).await?;
+            victims.extend(found.into_iter().map(|it| ObjectRef {
                 kind,
-                namespace: o.namespace,
-                name: o.name,
-            };
-            victims.extend(found.into_iter().map(victim));
+                namespace: it.namespace,
+                name: it.name,
+            }));
         }
         Ok(victims)
     }
@@ -236,60 +236,36 @@ impl Delete {
         victim: &ObjectRef,
         grace: Option<u32>,
     ) -> Result<Option<String>> {
-        let options = DeleteOptions {
-            grace_seconds: grace,
-            propagation: match self.cascade.as_str() {
-                "foreground" => "Foreground",
-                "orphan" => "Orphan",
-                _ => "Background",
-            }
-            .to_owned(),
-            ..DeleteOptions::default()
+        let ObjectRef { kind, namespace, name } = victim;
+        let propagation = match self.cascade.as_str() {
+            "foreground" => "Foreground".to_owned(),
+            "orphan" => "Orphan".to_owned(),
+            _ => "Background".to_owned(),
         };
-        let deleted = client.delete(victim.kind, &victim.namespace, &victim.name, &options).await?;
+        let options = DeleteOptions { grace_seconds: grace, propagation, ..Default::default() };
+        let deleted = client.delete(kind, namespace, name, &options).await?;
         if self.output.is_some() {
-            print::line(&resource::reference(victim.kind, &victim.name))?;
+            print::line(&resource::reference(kind, name))?;
         } else {
-            let group = if victim.kind.group.is_empty() {
-                String::new()
-            } else {
-                format!(".{}", victim.kind.group)
-            };
             let forced = if self.force && grace == Some(0) { "force deleted" } else { "deleted" };
-            let place = if victim.namespace.is_empty() {
+            let place = if namespace.is_empty() {
                 String::new()
             } else {
-                format!(" from {} namespace", victim.namespace)
+                format!(" from {namespace} namespace")
             };
-            print::line(&format!(
-                "{}{group} {:?} {forced}{place}",
-                victim.kind.singular, victim.name
-            ))?;
+            print::line(&format!("{} {name:?} {forced}{place}", resource::qualified(kind)))?;
         }
         Ok((!deleted.gone).then_some(deleted.object.uid))
-    }
-
-    async fn wait_gone(&self, client: &Client, dying: &[PendingDeletion]) -> Result<()> {
-        let deadline = Instant::now() + bounded(self.timeout);
-        for one in dying {
-            timeout_at(deadline, gone(client, one)).await.map_err(|_| {
-                CliError::local(format!(
-                    "timed out waiting for the deletion of {}",
-                    resource::reference(one.victim.kind, &one.victim.name)
-                ))
-            })??;
-        }
-        Ok(())
     }
 }
 
 /// Waits until the object is gone, or another one has its name.
-async fn gone(client: &Client, dying: &PendingDeletion) -> Result<()> {
-    let ObjectRef { kind, namespace, name } = &dying.victim;
+async fn gone(client: &Client, victim: &ObjectRef, uid: &str) -> Result<()> {
+    let ObjectRef { kind, namespace, name } = victim;
     let mut watch = ObjectWatch::new(client, kind, namespace, name);
     loop {
         match watch.next().await {
-            Ok(Some(object)) if object.uid == dying.uid => {}
+            Ok(Some(object)) if object.uid == uid => {}
             Ok(_) => return Ok(()),
             // The master no longer knows the kind, and a CRD outlives all of its objects.
             Err(error)

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{Client, DeleteOptions, ListOptions, Object};
-use quorate_objects::duration;
+use quorate_client::{Client, DeleteOptions, Object};
+use quorate_objects::{duration, kinds};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::kubectl::cordon;
-use crate::context::{Context, bounded, list_all};
-use crate::error::{CliError, Result};
+use crate::context::{Context, Selectors, bounded};
+use crate::error::{CliError, Result, unless_absent};
 use crate::json::{list, text};
 use crate::output::print;
-use crate::resource::{self, is_traefik};
+use crate::resource::is_traefik;
 
 /// Between attempts to evict a pod that a disruption budget keeps.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,12 +77,9 @@ impl Drain {
 
     /// The pods that have to go; an error when some may not.
     async fn victims(&self, client: &Client, node: &str) -> Result<Vec<Object>> {
-        let options = ListOptions {
-            fields: format!("spec.nodeName={node}"),
-            labels: self.pod_selector.clone().unwrap_or_default(),
-            ..ListOptions::default()
-        };
-        let pods = list_all(client, resource::by_name("pods")?, options).await?.1;
+        let field_selector = Some(format!("spec.nodeName={node}"));
+        let selectors = Selectors { selector: self.pod_selector.clone(), field_selector };
+        let pods = selectors.list(client, &kinds::POD, "").await?;
         let (mut victims, mut refused) = (Vec::new(), Vec::new());
         for pod in pods {
             match self.verdict(&pod.value) {
@@ -104,25 +101,20 @@ impl Drain {
         // In release 0.3 it was a Deployment, which needed no flag.
         let namespace = text(pod, "/metadata/namespace");
         let is_addon = owners.iter().any(|one| is_traefik(namespace, text(one, "/name")));
+        let is_local = list(pod, "/spec/volumes").iter().any(|it| it.get("emptyDir").is_some());
         match controller {
-            Some("DaemonSet") if self.ignore_daemonsets || is_addon => return Verdict::Skip,
+            Some("DaemonSet") if self.ignore_daemonsets || is_addon => Verdict::Skip,
             Some("DaemonSet") => {
-                let why = "DaemonSet-managed Pods (use --ignore-daemonsets to ignore)";
-                return Verdict::Refuse(why);
+                Verdict::Refuse("DaemonSet-managed Pods (use --ignore-daemonsets to ignore)")
             }
             None if !ended && !self.force => {
-                let why = "Pods that declare no controller (use --force to override)";
-                return Verdict::Refuse(why);
+                Verdict::Refuse("Pods that declare no controller (use --force to override)")
             }
-            _ => {}
+            _ if is_local && !ended && !self.delete_emptydir_data => {
+                Verdict::Refuse("Pods with local storage (use --delete-emptydir-data to override)")
+            }
+            _ => Verdict::Evict,
         }
-        let volumes = list(pod, "/spec/volumes");
-        let local = volumes.iter().any(|volume| volume.get("emptyDir").is_some());
-        if local && !ended && !self.delete_emptydir_data {
-            let why = "Pods with local storage (use --delete-emptydir-data to override)";
-            return Verdict::Refuse(why);
-        }
-        Verdict::Evict
     }
 
     /// All at once: each waits for its own budget.
@@ -132,7 +124,7 @@ impl Drain {
     }
 
     async fn evict(&self, client: &Client, pod: &Object) -> Result<()> {
-        let kind = resource::by_name("pods")?;
+        let kind = &kinds::POD;
         let options = DeleteOptions {
             uid: pod.uid.clone(),
             grace_seconds: self.grace_period,
@@ -155,13 +147,10 @@ impl Drain {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        loop {
-            match client.get(kind, namespace, name).await {
-                Ok(now) if now.uid == pod.uid => tokio::time::sleep(POLL_INTERVAL).await,
-                Ok(_) => break,
-                Err(error) if error.is_not_found() => break,
-                Err(error) => return Err(error.into()),
-            }
+        while unless_absent(client.get(kind, namespace, name).await)?
+            .is_some_and(|now| now.uid == pod.uid)
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         print::line(&format!("pod/{name} evicted"))
     }

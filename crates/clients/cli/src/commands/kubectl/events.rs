@@ -1,11 +1,12 @@
 //! The `events` command: lists or watches Kubernetes Events, oldest first.
 
 use clap::Args;
-use quorate_client::{Client, Event, WatchOptions};
+use quorate_client::{Client, Event, ListOptions, WatchOptions};
+use quorate_objects::kinds;
 use serde_json::{Value, json};
 
 use crate::commands::kubectl::get::{Printer, View};
-use crate::context::{Context, list_all};
+use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::json;
 use crate::output::{Format, print};
@@ -37,36 +38,24 @@ pub struct Events {
 impl Events {
     pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
-        let kind = resource::by_name("events")?;
+        let kind = &kinds::EVENT;
         let namespace = if self.all_namespaces { "" } else { context.namespace() };
-        let options = quorate_client::ListOptions {
-            namespace: namespace.to_owned(),
-            fields: self.fields(&client).await?,
-            ..Default::default()
-        };
+        let options = Selectors::of_fields(self.fields(&client).await?).options(namespace);
         let (revision, found) = list_all(&client, kind, options.clone()).await?;
         let mut found: Vec<Value> = found.into_iter().map(|object| object.value).collect();
         found.retain(|event| self.wanted(event));
-        sort(&mut found);
-        let view = View {
-            kind,
-            wide: self.output == Some(Format::Wide),
-            namespace: self.all_namespaces,
-            labels: false,
-            prefixed: false,
-        };
+        found.sort_by_key(last_seen);
+        let wide = self.output == Some(Format::Wide);
+        let view =
+            View { kind, wide, namespace: self.all_namespaces, labels: false, prefixed: false };
         let mut printer = Printer::new(view, self.output.as_ref(), !self.no_headers);
         if !self.watch {
             return self.print_list(&mut printer, &found, namespace);
         }
         printer.print(&found)?;
-        let watch = WatchOptions {
-            namespace: options.namespace,
-            fields: options.fields,
-            revision,
-            ..WatchOptions::default()
-        };
-        let mut watch = client.watch(kind, watch);
+        let ListOptions { namespace, fields, .. } = options;
+        let options = WatchOptions { namespace, fields, revision, ..WatchOptions::default() };
+        let mut watch = client.watch(kind, options);
         loop {
             if let Event::Added(object) | Event::Modified(object) = watch.next().await?
                 && self.wanted(&object.value)
@@ -102,12 +91,10 @@ impl Events {
             Some(Format::Yaml) => print::yaml(&list()),
             Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &list())?),
             _ if found.is_empty() => {
-                let place = if namespace.is_empty() {
-                    String::new()
-                } else {
-                    format!(" in {namespace} namespace")
-                };
-                eprintln!("No events found{place}.");
+                match namespace {
+                    "" => eprintln!("No events found."),
+                    _ => eprintln!("No events found in {namespace} namespace."),
+                }
                 Ok(())
             }
             _ => printer.print(found),
@@ -115,9 +102,12 @@ impl Events {
     }
 }
 
-/// The oldest first, by when they were seen last.
-pub fn sort(events: &mut [Value]) {
+/// The events that a field selector matches, the oldest first.
+pub async fn matching(client: &Client, namespace: &str, fields: String) -> Result<Vec<Value>> {
+    let found = Selectors::of_fields(fields).list(client, &kinds::EVENT, namespace).await?;
+    let mut events: Vec<Value> = found.into_iter().map(|event| event.value).collect();
     events.sort_by_key(last_seen);
+    Ok(events)
 }
 
 /// When an event happened last; RFC 3339 in UTC, so its text sorts.

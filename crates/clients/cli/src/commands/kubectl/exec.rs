@@ -52,7 +52,6 @@ pub struct Attach {
     target: Target,
 }
 
-/// A container that runs.
 struct RunningContainer {
     namespace: String,
     pod: String,
@@ -79,18 +78,11 @@ impl Exec {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let found = self.target.find(context).await?;
         let tty = terminal::tty(self.target.tty, self.target.stdin);
-        let options = ExecOptions {
-            container: found.container,
-            command: self.command,
-            stdin: self.target.stdin,
-            stdout: true,
-            stderr: !tty,
-            tty,
-        };
+        let (container, command, stdin) = (found.container, self.command, self.target.stdin);
+        let options = ExecOptions { container, command, stdin, stdout: true, stderr: !tty, tty };
         let client = context.client()?;
         let stream = client.exec(&found.namespace, &found.pod, options).await?;
-        let streams = StreamOptions { stdin: self.target.stdin, tty };
-        match terminal::join(stream, streams).await? {
+        match terminal::join(stream, StreamOptions { stdin, tty }).await? {
             Some(0) => Ok(ExitCode::SUCCESS),
             Some(code) => {
                 if !self.target.quiet {
@@ -105,27 +97,19 @@ impl Exec {
 
 impl Attach {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let found = self.target.find(context).await?;
-        if self.target.tty && !found.tty && !self.target.quiet {
-            eprintln!(
-                "error: Unable to use a TTY - container {} did not allocate one",
-                found.container
-            );
+        let RunningContainer { namespace, pod, container, tty } = self.target.find(context).await?;
+        let Target { stdin, quiet, .. } = self.target;
+        if self.target.tty && !tty && !quiet {
+            eprintln!("error: Unable to use a TTY - container {container} did not allocate one");
         }
-        let tty = found.tty && terminal::tty(self.target.tty, self.target.stdin);
-        let options = AttachOptions {
-            container: found.container,
-            stdin: self.target.stdin,
-            stdout: true,
-            stderr: !tty,
-            tty,
-        };
-        if self.target.stdin && !self.target.quiet {
+        let tty = tty && terminal::tty(self.target.tty, stdin);
+        let options = AttachOptions { container, stdin, stdout: true, stderr: !tty, tty };
+        if stdin && !quiet {
             eprintln!("If you don't see a command prompt, try pressing enter.");
         }
         let client = context.client()?;
-        let stream = client.attach(&found.namespace, &found.pod, options).await?;
-        terminal::join(stream, StreamOptions { stdin: self.target.stdin, tty }).await?;
+        let stream = client.attach(&namespace, &pod, options).await?;
+        terminal::join(stream, StreamOptions { stdin, tty }).await?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -149,17 +149,12 @@ impl Get {
             Some(_) => {}
         }
         let mut items: Vec<Value> = groups.into_iter().flat_map(|(_, items)| items).collect();
-        let whole = match items.pop() {
-            Some(item) if single && items.is_empty() => item,
-            None if single => return Ok(()),
-            last => {
-                items.extend(last);
-                json!({
-                    "apiVersion": "v1",
-                    "kind": "List",
-                    "metadata": {"resourceVersion": ""},
-                    "items": items,
-                })
+        let whole = match items.len() {
+            0 if single => return Ok(()),
+            1 if single => items.remove(0),
+            _ => {
+                let metadata = json!({"resourceVersion": ""});
+                json!({"apiVersion": "v1", "kind": "List", "metadata": metadata, "items": items})
             }
         };
         match &self.output {
@@ -301,22 +296,14 @@ pub struct View {
 
 impl View {
     pub fn headings(&self) -> Vec<String> {
-        let mut row: Vec<String> = Vec::new();
-        if self.namespace {
-            row.push("NAMESPACE".into());
-        }
-        row.extend(self.shown().map(|(_, name)| name.to_owned()));
-        if self.labels {
-            row.push("LABELS".into());
-        }
-        row
+        let (first, last) =
+            (self.namespace.then_some("NAMESPACE"), self.labels.then_some("LABELS"));
+        let names = first.into_iter().chain(self.shown().map(|(_, name)| name)).chain(last);
+        names.map(str::to_owned).collect()
     }
 
     pub fn row(&self, object: &Value, now: Timestamp) -> Vec<String> {
-        let mut row = Vec::new();
-        if self.namespace {
-            row.push(json::namespace(object).to_owned());
-        }
+        let mut row = Vec::from_iter(self.namespace.then(|| json::namespace(object).to_owned()));
         let cells = self.kind.row(object, now);
         for (at, name) in self.shown() {
             let cell = cells.get(at).cloned().unwrap_or_default();

@@ -4,7 +4,7 @@ use clap::Args;
 use quorate_client::{PatchOptions, PatchType};
 use serde_json::{Map, Value, json};
 
-use crate::context::{Context, Selectors, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::resource::{self, reference};
@@ -37,7 +37,7 @@ impl Change {
             let found = match target.name {
                 Some(name) => vec![client.get(kind, namespace, name).await?],
                 None if self.all || self.selectors.any() => {
-                    list_all(&client, kind, self.selectors.options(namespace)).await?.1
+                    self.selectors.list(&client, kind, namespace).await?
                 }
                 None => {
                     return Err(CliError::local("specify object names, a selector (-l) or --all"));
@@ -46,9 +46,8 @@ impl Change {
             for object in found {
                 let present = &object.value["metadata"][field];
                 let taken = |(key, value): &(&String, &Value)| {
-                    !value.is_null()
-                        && !present[key.as_str()].is_null()
-                        && present[key.as_str()] != **value
+                    let old = &present[key.as_str()];
+                    !value.is_null() && !old.is_null() && old != *value
                 };
                 if let Some((key, _)) = changes.iter().find(taken).filter(|_| !self.overwrite) {
                     return Err(CliError::local(format!(

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use futures::StreamExt as _;
 use quorate_client::Object;
-use quorate_client::v1::{ArchivedLog, ArchivedLogsRequest, LogOptions};
-use quorate_objects::duration;
+use quorate_client::v1::{ArchivedLogsRequest, LogOptions};
+use quorate_objects::{duration, kinds};
 
 use crate::archived_logs::ArchivedLogs;
-use crate::context::{Context, Selectors, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::{pods, resource};
@@ -89,13 +89,6 @@ pub struct Logs {
     selectors: Selectors,
 }
 
-/// One log.
-struct Source {
-    namespace: String,
-    pod: String,
-    container: String,
-}
-
 impl Logs {
     pub async fn run(self, context: &Context) -> Result<()> {
         self.selectors.check()?;
@@ -105,11 +98,10 @@ impl Logs {
                 printed => printed,
             };
         }
-        let mut sources = Vec::new();
-        for pod in self.pods(context).await? {
-            for container in self.containers(&pod)? {
-                let (namespace, pod) = (pod.namespace.clone(), pod.name.clone());
-                sources.push(Source { namespace, pod, container });
+        let (pods, mut sources) = (self.pods(context).await?, Vec::new());
+        for pod in &pods {
+            for container in self.containers(pod)? {
+                sources.push((pod, container));
             }
         }
         if self.follow && sources.len() > self.max_log_requests {
@@ -122,7 +114,7 @@ impl Logs {
         }
         // One after the other, unless they are followed: then all at once, line by line.
         let at_once = if self.follow { sources.len().max(1) } else { 1 };
-        let copies = sources.iter().map(|source| self.copy(context, source));
+        let copies = sources.iter().map(|(pod, container)| self.copy(context, pod, container));
         let mut copies = futures::stream::iter(copies).buffered(at_once);
         while let Some(copied) = copies.next().await {
             match copied {
@@ -162,22 +154,18 @@ impl Logs {
         if self.list {
             return found.list();
         }
-        let prefix = |_: usize, log: &ArchivedLog| {
-            if self.prefix {
-                format!("[pod/{}/{}] ", log.pod, log.container)
-            } else {
-                String::new()
-            }
-        };
-        found.print(&client, prefix).await
+        found.print(&client, |_, log| self.prefix_of(&log.pod, &log.container)).await
+    }
+
+    fn prefix_of(&self, pod: &str, container: &str) -> String {
+        if self.prefix { format!("[pod/{pod}/{container}] ") } else { String::new() }
     }
 
     async fn pods(&self, context: &Context) -> Result<Vec<Object>> {
         let client = context.client()?;
         let Some(what) = &self.what else {
             let namespace = context.namespace();
-            let kind = resource::by_name("pods")?;
-            let found = list_all(&client, kind, self.selectors.options(namespace)).await?.1;
+            let found = self.selectors.list(&client, &kinds::POD, namespace).await?;
             if found.is_empty() {
                 eprintln!("No resources found in {namespace} namespace.");
             }
@@ -212,9 +200,9 @@ impl Logs {
         }
     }
 
-    async fn copy(&self, context: &Context, source: &Source) -> Result<()> {
+    async fn copy(&self, context: &Context, pod: &Object, container: &str) -> Result<()> {
         let client = context.client()?;
-        let Source { namespace, pod, container } = source;
+        let Object { namespace, name: pod, .. } = pod;
         if self.follow {
             pods::wait_started(&client, namespace, pod, container, self.pod_running_timeout)
                 .await?;
@@ -226,7 +214,7 @@ impl Logs {
             }
             return Ok(());
         }
-        let prefix = format!("[pod/{pod}/{container}] ");
+        let prefix = self.prefix_of(pod, container);
         let mut rest: Vec<u8> = Vec::new();
         while let Some(chunk) = stream.next().await? {
             rest.extend_from_slice(&chunk);

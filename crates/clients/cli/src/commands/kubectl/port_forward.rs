@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use clap::Args;
 use quorate_client::v1::PortForwardOptions;
 use quorate_client::v1::output::Data;
-use quorate_client::{Client, Object, PodStream};
+use quorate_client::{Client, PodStream};
 use quorate_objects::duration;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -48,7 +48,6 @@ struct Pair {
     remote: u16,
 }
 
-/// Where connections go.
 struct Destination {
     client: Client,
     namespace: String,
@@ -60,11 +59,8 @@ impl PortForward {
         let client = context.client()?;
         let pod = pods::one(context, &client, &self.what).await?;
         let service = self.service(context, &client).await?;
-        let pairs: Vec<Pair> = self
-            .ports
-            .iter()
-            .map(|text| pair(text, &pod.value, service.as_ref().map(|s| &s.value)))
-            .collect::<Result<_>>()?;
+        let pairs = self.ports.iter().map(|text| pair(text, &pod.value, service.as_ref()));
+        let pairs: Vec<Pair> = pairs.collect::<Result<_>>()?;
         let first = pods::container(&pod, None)?;
         let (namespace, name) = (pod.namespace.clone(), pod.name.clone());
         pods::wait_started(&client, &namespace, &name, &first, self.pod_running_timeout).await?;
@@ -85,13 +81,13 @@ impl PortForward {
     }
 
     /// The service, when one is forwarded to: its ports are others than its pods'.
-    async fn service(&self, context: &Context, client: &Client) -> Result<Option<Object>> {
+    async fn service(&self, context: &Context, client: &Client) -> Result<Option<Value>> {
         let Some((kind, name)) = self.what.split_once('/') else { return Ok(None) };
         let kind = resource::by_name(kind)?;
         if kind.kind != "Service" {
             return Ok(None);
         }
-        Ok(Some(client.get(kind, context.namespace(), name).await?))
+        Ok(Some(client.get(kind, context.namespace(), name).await?.value))
     }
 
     async fn listen(&self, pair: &Pair) -> Result<Vec<(TcpListener, u16)>> {
@@ -131,10 +127,8 @@ impl PortForward {
 /// Reads "LOCAL:REMOTE", ":REMOTE" or "REMOTE".
 fn pair(text: &str, pod: &Value, service: Option<&Value>) -> Result<Pair> {
     let wrong = || CliError::local(format!("{text:?} is not a valid [LOCAL:]REMOTE port mapping"));
-    let (local, remote) = match text.split_once(':') {
-        Some((local, remote)) => (Some(local), remote),
-        None => (None, text),
-    };
+    let (local, remote) =
+        text.split_once(':').map_or((None, text), |(local, remote)| (Some(local), remote));
     let asked = remote.parse::<u16>().ok();
     let remote = match service {
         Some(service) => service_port(service, pod, remote).ok_or_else(wrong)?,

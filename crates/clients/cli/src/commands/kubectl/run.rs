@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use crate::commands::kubectl::create::WriteFlags;
+use crate::commands::kubectl::create::{WriteFlags, container};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 
@@ -41,12 +41,10 @@ pub struct Run {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
+#[value(rename_all = "PascalCase")]
 enum Restart {
-    #[value(name = "Always")]
     Always,
-    #[value(name = "OnFailure")]
     OnFailure,
-    #[value(name = "Never")]
     Never,
 }
 
@@ -57,10 +55,7 @@ impl Run {
     }
 
     fn pod(&self, namespace: &str) -> Result<Value> {
-        let mut container = json!({"name": self.name, "image": self.image});
-        if let Some(port) = self.port {
-            container["ports"] = json!([{"containerPort": port}]);
-        }
+        let mut container = container(&self.name, &self.image, self.port, &[]);
         if let Some(policy) = &self.image_pull_policy {
             container["imagePullPolicy"] = json!(policy);
         }
@@ -85,11 +80,7 @@ impl Run {
         if self.labels.is_none() {
             labels["run"] = json!(self.name);
         }
-        let policy = match self.restart {
-            Restart::Always => "Always",
-            Restart::OnFailure => "OnFailure",
-            Restart::Never => "Never",
-        };
+        let policy = format!("{:?}", self.restart);
         Ok(json!({
             "apiVersion": "v1",
             "kind": "Pod",

@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, PatchOptions, PatchType};
-use quorate_objects::duration;
+use quorate_objects::{Kind, duration};
 use serde_json::json;
 
-use crate::context::{Context, Selectors, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::{CliError, Result};
 use crate::json;
 use crate::output::print;
 use crate::resource::{self, reference};
 
+pub(super) const SCALABLE: [&str; 4] =
+    ["Deployment", "ReplicaSet", "ReplicationController", "StatefulSet"];
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `quorate scale`.
@@ -43,17 +45,15 @@ impl Scale {
         let client = context.client()?;
         for target in resource::parse(&self.what)? {
             let kind = target.kind;
-            if !["Deployment", "ReplicaSet", "ReplicationController", "StatefulSet"]
-                .contains(&kind.kind)
-            {
+            if !SCALABLE.contains(&kind.kind) {
                 return Err(CliError::local(format!("cannot scale a {}", kind.singular)));
             }
             let namespace = context.namespace_for(kind);
             let names = match target.name {
                 Some(name) => vec![name.to_owned()],
                 None if self.all || self.selectors.any() => {
-                    let options = self.selectors.options(namespace);
-                    list_all(&client, kind, options).await?.1.into_iter().map(|o| o.name).collect()
+                    let found = self.selectors.list(&client, kind, namespace).await?;
+                    found.into_iter().map(|object| object.name).collect()
                 }
                 None => {
                     return Err(CliError::local("specify object names, a selector (-l) or --all"));
@@ -66,13 +66,7 @@ impl Scale {
         Ok(())
     }
 
-    async fn scale(
-        &self,
-        client: &Client,
-        kind: &'static quorate_objects::Kind,
-        namespace: &str,
-        name: &str,
-    ) -> Result<()> {
+    async fn scale(&self, client: &Client, kind: &Kind, namespace: &str, name: &str) -> Result<()> {
         let mut options = PatchOptions::default();
         if let Some(expected) = self.current_replicas {
             let current = client.get(kind, namespace, name).await?;

@@ -1,5 +1,7 @@
 //! The `set image` command: updates the container images of a pod or workload.
 
+use std::collections::BTreeMap;
+
 use clap::Subcommand;
 use quorate_client::{PatchOptions, PatchType};
 use serde_json::{Value, json};
@@ -67,7 +69,7 @@ fn pod_spec_path(kind: &str) -> Option<&'static [&'static str]> {
 /// The patch that sets the images; `None`: they are so already.
 fn patch(object: &Value, path: &[&str], images: &[String]) -> Result<Option<Value>> {
     let pointer = format!("/{}", path.join("/"));
-    let mut spec = json!({});
+    let mut changes: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for image in images {
         let (name, image) = image.split_once('=').unwrap_or((image, ""));
         let mut found = false;
@@ -79,12 +81,7 @@ fn patch(object: &Value, path: &[&str], images: &[String]) -> Result<Option<Valu
                 }
                 found = true;
                 if text(container, "/image") != image {
-                    let changes = spec
-                        .as_object_mut()
-                        .map(|spec| spec.entry(field).or_insert_with(|| json!([])));
-                    if let Some(Value::Array(changes)) = changes {
-                        changes.push(json!({"name": this, "image": image}));
-                    }
+                    changes.entry(field).or_default().push(json!({"name": this, "image": image}));
                 }
             }
         }
@@ -92,10 +89,8 @@ fn patch(object: &Value, path: &[&str], images: &[String]) -> Result<Option<Valu
             return Err(CliError::local(format!("unable to find container named {name:?}")));
         }
     }
-    if spec.as_object().is_none_or(serde_json::Map::is_empty) {
-        return Ok(None);
-    }
-    Ok(Some(path.iter().rev().fold(spec, |inner, field| json!({*field: inner}))))
+    let patch = path.iter().rev().fold(json!(changes), |inner, field| json!({*field: inner}));
+    Ok((!changes.is_empty()).then_some(patch))
 }
 
 #[cfg(test)]

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::v1::{PodUsage, Usage};
+use quorate_objects::kinds;
 use quorate_objects::quantity::Quantity;
 
-use crate::context::{Context, Selectors, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::{CliError, Result};
+use crate::json;
 use crate::output::{print, table};
-use crate::{json, resource};
 
 /// The subcommands of `quorate top`.
 #[derive(Subcommand, Debug)]
@@ -87,16 +88,12 @@ impl Top {
 
 async fn nodes(context: &Context, which: &UsageArgs) -> Result<()> {
     let client = context.client()?;
-    let used: BTreeMap<String, Usage> = client
-        .usage()
-        .await?
-        .into_iter()
-        .filter_map(|node| Some((node.name, node.report?.node?)))
-        .collect();
-    let kind = resource::by_name("nodes")?;
+    let reports = client.usage().await?.into_iter();
+    let used: BTreeMap<String, Usage> =
+        reports.filter_map(|node| Some((node.name, node.report?.node?))).collect();
     let found = match &which.name {
-        Some(name) => vec![client.get(kind, "", name).await?],
-        None => list_all(&client, kind, which.selectors.options("")).await?.1,
+        Some(name) => vec![client.get(&kinds::NODE, "", name).await?],
+        None => which.selectors.list(&client, &kinds::NODE, "").await?,
     };
     let mut rows: Vec<Row> = Vec::new();
     for node in found {
@@ -115,14 +112,9 @@ async fn nodes(context: &Context, which: &UsageArgs) -> Result<()> {
             _ => "<unknown>".to_owned(),
         };
         let millis = usage.cpu_nanocores / NANOS_PER_MILLI;
-        let row = vec![
-            node.name.clone(),
-            cpu(usage),
-            share(millis, allocatable("cpu").map(Quantity::millis)),
-            memory(usage),
-            share(usage.memory_bytes, allocatable("memory").map(Quantity::units)),
-        ];
-        rows.push((row, usage));
+        let cpu_share = share(millis, allocatable("cpu").map(Quantity::millis));
+        let memory_share = share(usage.memory_bytes, allocatable("memory").map(Quantity::units));
+        rows.push((vec![node.name, cpu(usage), cpu_share, memory(usage), memory_share], usage));
     }
     if let Some(name) =
         which.name.as_ref().filter(|_| rows.iter().all(|(r, _)| r[1] == "<unknown>"))
@@ -144,8 +136,7 @@ async fn pods(context: &Context, pods: &Pods) -> Result<()> {
         used.retain(|pod| pod.name == *name);
     }
     if which.selectors.selector.is_some() || which.selectors.field_selector.is_some() {
-        let kind = resource::by_name("pods")?;
-        let found = list_all(&client, kind, which.selectors.options(namespace)).await?.1;
+        let found = which.selectors.list(&client, &kinds::POD, namespace).await?;
         used.retain(|pod| found.iter().any(|o| o.name == pod.name && o.namespace == pod.namespace));
     }
     if used.is_empty() {
@@ -176,7 +167,7 @@ async fn pods(context: &Context, pods: &Pods) -> Result<()> {
     }
     let mut titles = vec!["NAME", "CPU(cores)", "MEMORY(bytes)"];
     if pods.containers {
-        (titles[0], _) = ("POD", titles.insert(1, "NAME"));
+        titles.insert(0, "POD");
     }
     if pods.all_namespaces {
         titles.insert(0, "NAMESPACE");
@@ -190,10 +181,9 @@ fn show(titles: &[&str], mut rows: Vec<Row>, which: &UsageArgs) -> Result<()> {
         Some(Sort::Memory) => rows.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.memory_bytes)),
         None => {}
     }
-    let mut lines: Vec<Vec<String>> = Vec::new();
-    if !which.no_headers {
-        lines.push(titles.iter().map(|title| (*title).to_owned()).collect());
-    }
-    lines.extend(rows.into_iter().map(|(row, _)| row));
-    print::text(&table::render(&lines))
+    let rows = rows.into_iter().map(|(row, _)| row);
+    print::text(&match which.no_headers {
+        true => table::render(&Vec::from_iter(rows)),
+        false => table::with_headings(titles, rows),
+    })
 }

@@ -6,18 +6,17 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, Object};
-use quorate_objects::Kind;
-use quorate_objects::duration;
+use quorate_objects::jsonpath::JsonPath;
+use quorate_objects::{Kind, duration};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
-use crate::context::{Context, Selectors, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::{CliError, Result};
 use crate::json;
 use crate::object_watch::ObjectWatch;
 use crate::output::print;
 use crate::resource::{self, reference};
-use quorate_objects::jsonpath::JsonPath;
 
 /// As kubectl, which waits so long when it is told less than nothing.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -44,23 +43,11 @@ pub struct Wait {
     all_namespaces: bool,
 }
 
-/// Why a flag's value is invalid.
-#[derive(PartialEq, Debug, thiserror::Error)]
-enum FlagError {
-    #[error("{0}")]
-    Duration(String),
-    #[error("{0}")]
-    JsonPath(String),
-    #[error("unrecognized condition: {0:?}")]
-    Condition(String),
-}
-
-fn parse_timeout(text: &str) -> Result<Duration, FlagError> {
+fn parse_timeout(text: &str) -> Result<Duration, String> {
     match text.strip_prefix('-') {
         Some(negative) => duration::parse(negative).map(|_| WEEK),
         None => duration::parse(text),
     }
-    .map_err(FlagError::Duration)
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -72,27 +59,23 @@ enum Goal {
 }
 
 impl Goal {
-    fn parse(text: &str) -> Result<Self, FlagError> {
-        match text {
-            "delete" => return Ok(Self::Deleted),
-            "create" => return Ok(Self::Created),
-            _ => {}
+    fn parse(text: &str) -> Result<Self, String> {
+        match (text, text.split_once('=')) {
+            ("delete", _) => Ok(Self::Deleted),
+            ("create", _) => Ok(Self::Created),
+            (_, Some(("condition", rest))) => {
+                let (name, status) = rest.split_once('=').unwrap_or((rest, "True"));
+                Ok(Self::Condition(name.to_owned(), status.to_owned()))
+            }
+            (_, Some(("jsonpath", rest))) => {
+                let (path, wanted) = match rest.rfind("}=") {
+                    Some(at) => (&rest[..=at], Some(rest[at + 2..].to_owned())),
+                    None => (rest, None),
+                };
+                Ok(Self::Path(path.trim_matches('\'').parse()?, wanted))
+            }
+            _ => Err(format!("unrecognized condition: {text:?}")),
         }
-        if let Some(rest) = text.strip_prefix("condition=") {
-            let (name, status) = rest.split_once('=').unwrap_or((rest, "True"));
-            return Ok(Self::Condition(name.to_owned(), status.to_owned()));
-        }
-        if let Some(rest) = text.strip_prefix("jsonpath=") {
-            let (path, wanted) = match rest.rfind("}=") {
-                Some(at) => (&rest[..=at], Some(rest[at + 2..].to_owned())),
-                None => (rest, None),
-            };
-            return Ok(Self::Path(
-                path.trim_matches('\'').parse().map_err(FlagError::JsonPath)?,
-                wanted,
-            ));
-        }
-        Err(FlagError::Condition(text.to_owned()))
     }
 
     /// `None`: the object does not exist.
@@ -137,8 +120,7 @@ impl Wait {
             match target.name {
                 Some(name) => waiting.push((kind, namespace.to_owned(), name.to_owned())),
                 None if self.all || self.selectors.any() => {
-                    let options = self.selectors.options(namespace);
-                    let found = list_all(&client, kind, options).await?.1;
+                    let found = self.selectors.list(&client, kind, namespace).await?;
                     waiting.extend(found.into_iter().map(|o: Object| (kind, o.namespace, o.name)));
                 }
                 None => {
@@ -174,7 +156,7 @@ impl Wait {
     async fn is_met(
         &self,
         client: &Client,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
     ) -> Result<bool> {

@@ -3,18 +3,19 @@
 
 use clap::Args;
 use jiff::Timestamp;
-use quorate_client::{Client, ListOptions};
-use quorate_objects::fencing;
+use quorate_client::Client;
 use quorate_objects::pod::{NODE_LOST, NODE_UNAVAILABLE};
+use quorate_objects::{fencing, kinds};
 use quorate_proto::v1;
 use serde_json::{Value, json};
 
 use crate::commands::kubectl::describe::Writer;
-use crate::commands::kubectl::events::sort;
+use crate::commands::kubectl::events;
 use crate::commands::kubectl::why_volumes::{self, UnavailableClaim};
-use crate::context::{Context, list_all};
-use crate::error::{CliError, Result};
+use crate::context::Context;
+use crate::error::{CliError, Result, unless_absent};
 use crate::json::{list, text};
+use crate::output::table::row;
 use crate::output::{Format, print};
 use crate::resource;
 
@@ -66,29 +67,21 @@ impl Why {
 
 impl Explanation {
     async fn ask(client: &Client, namespace: &str, name: &str) -> Result<Self> {
-        let response = client.explain(namespace, name).await.map_err(CliError::from);
-        let response = match response {
+        let response = match client.explain(namespace, name).await {
             // Another scheduler's pod has a status and events all the same.
-            Err(error) if error.is("BadRequest") => None,
+            Err(error) if error.reason == "BadRequest" => None,
             response => unless_absent(response)?,
         };
-        let pod = client.get(resource::by_name("pods")?, namespace, name).await;
-        let pod = unless_absent(pod.map(|pod| pod.value).map_err(CliError::from))?;
-        let options = ListOptions {
-            namespace: namespace.to_owned(),
-            fields: format!("involvedObject.kind=Pod,involvedObject.name={name}"),
-            ..ListOptions::default()
-        };
-        let events = list_all(client, resource::by_name("events")?, options).await?.1;
-        let mut events: Vec<Value> = events.into_iter().map(|event| event.value).collect();
-        sort(&mut events);
+        let pod = unless_absent(client.get(&kinds::POD, namespace, name).await)?.map(|it| it.value);
+        let fields = format!("involvedObject.kind=Pod,involvedObject.name={name}");
+        let events = events::matching(client, namespace, fields).await?;
         if response.is_none() && pod.is_none() && events.is_empty() {
             let message = format!("pods \"{name}\" not found");
             return Err(CliError::Server { reason: "NotFound".into(), message });
         }
         let node_object = match pod.as_ref().map_or("", |pod| text(pod, "/spec/nodeName")) {
             "" => None,
-            node => client.get(resource::by_name("nodes")?, "", node).await.ok().map(|n| n.value),
+            node => client.get(&kinds::NODE, "", node).await.ok().map(|n| n.value),
         };
         let unavailable_claims = Box::pin(why_volumes::unavailable(client, pod.as_ref())).await;
         let (namespace, name) = (namespace.to_owned(), name.to_owned());
@@ -116,16 +109,10 @@ impl Explanation {
     /// The conditions that tell why a pod has to go or cannot begin.
     fn conditions(&self) -> impl Iterator<Item = &Value> {
         let all = self.pod.as_ref().map_or(&[][..], |pod| list(pod, "/status/conditions"));
-        all.iter().filter(|condition| {
-            let kinds = [
-                "PodScheduled",
-                "DisruptionTarget",
-                fencing::CONDITION,
-                fencing::FAILOVER_CONDITION,
-            ];
-            let relevant = kinds.contains(&text(condition, "/type"));
-            relevant && !text(condition, "/reason").is_empty()
-        })
+        let types =
+            ["PodScheduled", "DisruptionTarget", fencing::CONDITION, fencing::FAILOVER_CONDITION];
+        all.iter()
+            .filter(move |it| types.contains(&text(it, "/type")) && !text(it, "/reason").is_empty())
     }
 
     /// The reason and the text of what happens to the pod because its node is unavailable.
@@ -190,19 +177,16 @@ impl Explanation {
         w.field("Pod", &format!("{}/{}", self.namespace, self.name));
         let ready = self.pod.as_ref().and_then(|pod| condition(pod, "Ready"));
         let lost = ready.is_some_and(|ready| text(ready, "/reason") == NODE_LOST);
-        w.field(
-            "Status",
-            if lost && self.status() == "Running" { NODE_LOST } else { self.status() },
-        );
+        let status = if lost && self.status() == "Running" { NODE_LOST } else { self.status() };
+        w.field("Status", status);
         w.field("Node", self.node());
         if let Some((_, message)) = self.outage() {
             w.field("Outage", &message);
         }
         for condition in self.conditions() {
-            w.field(
-                text(condition, "/type"),
-                &format!("{}: {}", text(condition, "/reason"), text(condition, "/message")),
-            );
+            let [kind, reason, message] =
+                ["/type", "/reason", "/message"].map(|it| text(condition, it));
+            w.field(kind, &format!("{reason}: {message}"));
         }
         for UnavailableClaim { name, message } in &self.unavailable_claims {
             w.field("PVC", &format!("{name} is {message}"));
@@ -216,25 +200,19 @@ impl Explanation {
             };
             w.field("Decided", &when);
             show_decision(decision, self.node(), &mut w);
-            show_history(&response.history, now, &mut w);
+            let rows =
+                response.history.iter().map(|h| row(&[&ago(h.last_ms, now), &h.count, &h.what]));
+            show_table("History:", &["LAST", "COUNT", "WHAT"], rows.collect(), &mut w);
         } else {
             w.field("Decided", "by another scheduler, or too long ago to be on record");
         }
-        let mut rows = vec![["LAST", "COUNT", "REASON", "MESSAGE"].map(str::to_owned).to_vec()];
-        rows.extend(self.events.iter().map(|event| {
+        let rows = self.events.iter().map(|event| {
             let last = text(event, "/lastTimestamp").parse::<Timestamp>();
+            let last = last.map_or_else(|_| "?".to_owned(), |at| ago(at.as_millisecond(), now));
             let count = event["count"].as_i64().unwrap_or(1);
-            vec![
-                last.map_or_else(|_| "?".to_owned(), |at| ago(at.as_millisecond(), now)),
-                count.to_string(),
-                text(event, "/reason").to_owned(),
-                text(event, "/message").to_owned(),
-            ]
-        }));
-        if rows.len() > 1 {
-            w.line("Events:");
-            w.table(&rows);
-        }
+            row(&[&last, &count, &text(event, "/reason"), &text(event, "/message")])
+        });
+        show_table("Events:", &["LAST", "COUNT", "REASON", "MESSAGE"], rows.collect(), &mut w);
         w.finish()
     }
 }
@@ -244,23 +222,15 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
 }
 
 fn show_decision(decision: &v1::SchedulingDecision, bound_to: &str, w: &mut Writer) {
-    if decision.node.is_empty() {
+    let v1::SchedulingDecision { node, nodes, examined, feasible, .. } = decision;
+    if node.is_empty() {
         w.field("Unschedulable", &decision.message);
-    } else if !bound_to.is_empty() && bound_to != decision.node {
-        w.field(
-            "Chosen",
-            &format!("{}, for a new pod like it; this one does not move", decision.node),
-        );
+    } else if !bound_to.is_empty() && bound_to != node {
+        w.field("Chosen", &format!("{node}, for a new pod like it; this one does not move"));
     } else {
-        w.field("Chosen", &decision.node);
+        w.field("Chosen", node);
     }
-    w.field(
-        "Nodes",
-        &format!(
-            "{} in the cluster, {} evaluated, {} feasible",
-            decision.nodes, decision.examined, decision.feasible
-        ),
-    );
+    w.field("Nodes", &format!("{nodes} in the cluster, {examined} evaluated, {feasible} feasible"));
     if let Some(preemption) = &decision.preemption {
         let who = if preemption.victims.is_empty() {
             "pods that are already terminating".to_owned()
@@ -273,14 +243,9 @@ fn show_decision(decision: &v1::SchedulingDecision, bound_to: &str, w: &mut Writ
             w.field("Budgets", &format!("{count} of the victims violate a PodDisruptionBudget"));
         }
     }
-    if !decision.removed.is_empty() {
-        w.line("Removed by filters:");
-        let mut rows = vec![["FILTER", "NODES", "EXAMPLES"].map(str::to_owned).to_vec()];
-        rows.extend(decision.removed.iter().map(|removed| {
-            vec![removed.filter.clone(), removed.nodes.to_string(), removed.examples.join(", ")]
-        }));
-        w.table(&rows);
-    }
+    let rows =
+        decision.removed.iter().map(|it| row(&[&it.filter, &it.nodes, &it.examples.join(", ")]));
+    show_table("Removed by filters:", &["FILTER", "NODES", "EXAMPLES"], rows.collect(), w);
     if !decision.scores.is_empty() {
         w.line("Scores, best first:");
         w.table(&score_rows(&decision.scores));
@@ -305,23 +270,12 @@ fn score_rows(scores: &[v1::SchedulingScore]) -> Vec<Vec<String>> {
     std::iter::once(heading).chain(scores.iter().map(row)).collect()
 }
 
-fn show_history(history: &[v1::SchedulingHappening], now: Timestamp, w: &mut Writer) {
-    if history.is_empty() {
-        return;
-    }
-    w.line("History:");
-    let mut rows = vec![["LAST", "COUNT", "WHAT"].map(str::to_owned).to_vec()];
-    rows.extend(
-        history.iter().map(|h| vec![ago(h.last_ms, now), h.count.to_string(), h.what.clone()]),
-    );
-    w.table(&rows);
-}
-
-fn unless_absent<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
+/// Shows nothing without rows.
+fn show_table(title: &str, headings: &[&str], mut rows: Vec<Vec<String>>, w: &mut Writer) {
+    if !rows.is_empty() {
+        rows.insert(0, headings.iter().map(|it| (*it).to_owned()).collect());
+        w.line(title);
+        w.table(&rows);
     }
 }
 

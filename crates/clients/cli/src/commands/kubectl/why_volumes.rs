@@ -11,8 +11,8 @@ use quorate_objects::{Typed as _, csi, kinds, pod, storage, time, volume_protect
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::commands::kubectl::events::sort;
-use crate::context::list_all;
+use crate::commands::kubectl::events;
+use crate::error::unless_absent;
 use crate::json::text;
 
 /// How many of a pod's PVCs are looked up.
@@ -45,15 +45,8 @@ pub(super) async fn unavailable(client: &Client, object: Option<&Value>) -> Vec<
             found.extend(message.map(|message| UnavailableClaim { name, message }));
             continue;
         }
-        let options = ListOptions {
-            namespace: namespace.clone(),
-            fields: format!("involvedObject.uid={}", text(&claim.value, "/metadata/uid")),
-            ..ListOptions::default()
-        };
-        let listed = list_all(client, &kinds::EVENT, options).await;
-        let mut events: Vec<Value> =
-            listed.into_iter().flat_map(|(_, all)| all).map(|event| event.value).collect();
-        sort(&mut events);
+        let fields = format!("involvedObject.uid={}", text(&claim.value, "/metadata/uid"));
+        let events = events::matching(client, &namespace, fields).await.unwrap_or_default();
         let mut message = summary(phase, &events);
         if let Some(driver) = Box::pin(missing_driver(client, &typed)).await {
             message = format!("{message} No node has registered the CSI driver {driver}.");
@@ -67,17 +60,9 @@ async fn stranded(client: &Client, claim: &PersistentVolumeClaim) -> Option<Stri
     let volume = client.get_as::<PersistentVolume>("", storage::volume_of(claim)?);
     let volume = Box::pin(volume).await.ok()?;
     let home = volume_protection::home_node(&volume)?;
-    let node = match Box::pin(client.get_as::<Node>("", home)).await {
-        Err(error) if error.is_not_found() => None,
-        found => Some(found.ok()?),
-    };
-    volume_protection::stranded(
-        claim,
-        &Record::copy_in(claim),
-        home,
-        node.as_ref(),
-        time::timestamp(),
-    )
+    let node = unless_absent(Box::pin(client.get_as::<Node>("", home)).await).ok()?;
+    let record = Record::copy_in(claim);
+    volume_protection::stranded(claim, &record, home, node.as_ref(), time::timestamp())
 }
 
 /// The external provisioner that the PVC waits for, if it is on no node.

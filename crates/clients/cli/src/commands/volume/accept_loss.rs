@@ -43,12 +43,7 @@ impl AcceptLoss {
         if !is_confirmed {
             return Err(CliError::local("nothing was changed; to accept the loss, add --yes"));
         }
-        let request = claim.modify(|found| {
-            let annotations = found.metadata.annotations.get_or_insert_default();
-            annotations.insert(ACCEPT_LOSS.to_owned(), loss.id.clone());
-            Ok(())
-        });
-        Box::pin(request).await?;
+        claim.annotate(ACCEPT_LOSS, &loss.id).await?;
         let served = tokio::time::timeout(TIMEOUT, Box::pin(remaining_loss(claim))).await;
         let late = |_| CliError::local("timed out; the request stays until the leader serves it");
         match served.map_err(late)?? {

@@ -44,12 +44,7 @@ impl Backup {
             return Ok(Record { error, ..claim.record(&found).await? });
         }
         let request = serde_json::to_string(&BackupRequest { id: new_id(), verify: self.verify })?;
-        let asked = claim.modify(|claim| {
-            let annotations = claim.metadata.annotations.get_or_insert_default();
-            annotations.insert(BACKUP_REQUEST.to_owned(), request.clone());
-            Ok(())
-        });
-        asked.await?;
+        claim.annotate(BACKUP_REQUEST, &request).await?;
         let done = claim.wait(self.timeout, |claim| BackupRequest::of(claim).is_none()).await?;
         Ok(Record::copy_in(&done))
     }

@@ -1,6 +1,5 @@
 //! `volume configure` and `volume password`: the Secret with the destination of volume backups.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -12,7 +11,8 @@ use quorate_objects::volume_backup::{Destination, READ_ONLY, SECRET};
 
 use super::claim_name::parse_claim;
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, unless_absent};
+use crate::local::file::read_up_to;
 use crate::output::print;
 
 const MAX_PASSWORD_BYTES: u64 = 1024;
@@ -39,10 +39,7 @@ pub struct Password {
 }
 
 async fn stored(client: &Client) -> Result<Option<Secret>> {
-    match Box::pin(client.get_as::<Secret>(SECRET.0, SECRET.1)).await {
-        Err(error) if error.is_not_found() => Ok(None),
-        found => Ok(Some(found?)),
-    }
+    unless_absent(Box::pin(client.get_as(SECRET.0, SECRET.1)).await)
 }
 
 impl Configure {
@@ -148,11 +145,8 @@ fn random_password() -> String {
 fn read_password(path: &Path) -> Result<String> {
     let invalid =
         |why: String| CliError::local(format!("--password-file {}: {why}", path.display()));
-    let mut text = String::new();
-    let size = std::fs::File::open(path)
-        .and_then(|file| file.take(MAX_PASSWORD_BYTES + 1).read_to_string(&mut text))
-        .map_err(|error| invalid(error.to_string()))?;
-    if size as u64 > MAX_PASSWORD_BYTES {
+    let text = read_up_to(path, MAX_PASSWORD_BYTES + 1).map_err(|e| invalid(e.to_string()))?;
+    if text.len() as u64 > MAX_PASSWORD_BYTES {
         return Err(invalid(format!("must be at most {MAX_PASSWORD_BYTES} bytes")));
     }
     // An editor may have added a byte order mark or white space.

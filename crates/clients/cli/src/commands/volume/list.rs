@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use jiff::Timestamp;
 use quorate_client::{Client, ClientError, ListOptions};
 use quorate_objects::k8s_openapi::api::core::v1::{
@@ -20,9 +20,10 @@ use super::request::{Claim, activity};
 use crate::context::Context;
 use crate::error::Result;
 use crate::operation;
-use crate::output::{print, size, table};
+use crate::output::{JsonFormat, print, size, table};
 
 const NONE: &str = "<none>";
+const UNKNOWN: &str = "<unknown>";
 /// How much of a series is shown.
 const SERIES_CHARS: usize = 8;
 
@@ -39,12 +40,7 @@ pub struct List {
     refresh: bool,
     /// Output format
     #[arg(long, short)]
-    output: Option<Format>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
+    output: Option<JsonFormat>,
 }
 
 /// One PVC, as `-o json` shows it.
@@ -87,7 +83,7 @@ impl List {
             None => Box::pin(self.all(&client, namespace, now)).await?,
         };
         if self.output.is_some() {
-            return print::data(&print::to_json(&serde_json::to_value(&entries)?)?);
+            return print::json(&entries);
         }
         let rows = match entries.first().filter(|_| self.claim.is_some()) {
             Some(entry) => {
@@ -140,20 +136,12 @@ impl List {
         let claims: Vec<PersistentVolumeClaim> = client.list_as(&options).await?;
         let listed = client.list_as::<VolumeBackup>(&options).await;
         let copies: Vec<_> = claims.iter().map(VolumeBackup::copy_in).collect();
-        let mut all =
-            entries(client, &claims, records(copies.iter().chain(listed.iter().flatten())), now)
-                .await?;
+        let record_of = records(copies.iter().chain(listed.iter().flatten()));
+        let mut all = entries(client, &claims, record_of, now).await?;
         if self.output.is_none() {
-            for entry in listed
-                .inspect_err(warn_unread)
-                .unwrap_or_default()
-                .into_iter()
-                .map(Entry::of_deleted)
-            {
-                if all
-                    .iter()
-                    .all(|one| (&one.namespace, &one.name) != (&entry.namespace, &entry.name))
-                {
+            let stored = listed.inspect_err(warn_unread).unwrap_or_default();
+            for entry in stored.into_iter().map(Entry::of_deleted) {
+                if !all.iter().any(|it| it.namespace == entry.namespace && it.name == entry.name) {
                     all.push(entry);
                 }
             }
@@ -211,16 +199,14 @@ fn claim_rows(entries: &[Entry], with_namespace: bool, now: Timestamp) -> Vec<Ve
     let mut rows = vec![heading.map(str::to_owned)];
     for entry in entries {
         let record = &entry.status;
+        let has_had_backup = record.last_success.is_some() || record.restored.is_some();
         let state = match &entry.problem {
             _ if entry.deleted => "the PVC was deleted",
             _ if record.job.is_some() => activity(record),
             Some(problem) => problem.as_str(),
             None if record.error.is_some() => "the last backup failed",
             None if record.backups.is_empty() => "no backup",
-            None if !entry
-                .backed_up
-                .unwrap_or(record.last_success.is_some() || record.restored.is_some()) =>
-            {
+            None if !entry.backed_up.unwrap_or(has_had_backup) => {
                 "only backups of an earlier volume"
             }
             None if record.off_cluster => "ok",
@@ -240,31 +226,17 @@ fn claim_rows(entries: &[Entry], with_namespace: bool, now: Timestamp) -> Vec<Ve
 }
 
 fn backup_rows(record: &Record, now: Timestamp) -> Vec<Vec<String>> {
-    let mut rows = vec![
-        ["ID", "TIME", "AGE", "SIZE", "SERIES", "ORIGIN", "FILES"].map(str::to_owned).to_vec(),
-    ];
-    rows.extend(record.backups.iter().map(|backup| {
-        vec![
-            backup.id.clone(),
-            time::format(backup.time.0),
-            time::age(backup.time.0, now),
-            backup.bytes.map_or_else(|| "<unknown>".to_owned(), size::bytes),
-            backup.series.chars().take(SERIES_CHARS).collect(),
-            backup.lineage.as_ref().map_or_else(
-                || "<unknown>".to_owned(),
-                |line| {
-                    format!(
-                        "{}/{:.SERIES_CHARS$}",
-                        if line.chosen { "restored" } else { "new" },
-                        line.id
-                    )
-                },
-            ),
-            backup
-                .changed
-                .map_or("<unknown>", |changed| if changed { "changing" } else { "consistent" })
-                .to_owned(),
-        ]
-    }));
+    let headings = ["ID", "TIME", "AGE", "SIZE", "SERIES", "ORIGIN", "FILES"];
+    let mut rows = vec![headings.map(str::to_owned).to_vec()];
+    for backup in &record.backups {
+        let (made, age) = (time::format(backup.time.0), time::age(backup.time.0, now));
+        let size = backup.bytes.map_or(UNKNOWN.to_owned(), size::bytes);
+        let series = format!("{:.SERIES_CHARS$}", backup.series);
+        let origin = backup.lineage.as_ref().map_or(UNKNOWN.to_owned(), |line| {
+            format!("{}/{:.SERIES_CHARS$}", if line.chosen { "restored" } else { "new" }, line.id)
+        });
+        let files = backup.changed.map_or(UNKNOWN, |it| if it { "changing" } else { "consistent" });
+        rows.push(table::row(&[&backup.id, &made, &age, &size, &series, &origin, &files]));
+    }
     rows
 }

@@ -9,7 +9,7 @@ use quorate_objects::volume_backup::Leftover;
 use super::claim_name::parse_claim;
 use super::request::{Claim, confirm};
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, unless_absent};
 use crate::operation;
 use crate::output::{print, size, table};
 
@@ -36,12 +36,9 @@ impl Prune {
         let names: Vec<(String, String)> = if let Some(name) = &self.claim {
             vec![(namespace, name.clone())]
         } else {
-            let all = client
-                .list_as::<VolumeBackup>(&ListOptions { namespace, ..ListOptions::default() })
-                .await?;
-            all.into_iter()
-                .filter_map(|one| one.metadata.namespace.zip(one.metadata.name))
-                .collect()
+            let options = ListOptions { namespace, ..ListOptions::default() };
+            let all = client.list_as::<VolumeBackup>(&options).await?.into_iter();
+            all.filter_map(|one| one.metadata.namespace.zip(one.metadata.name)).collect()
         };
         let mut rows =
             vec![["PVC", "NAME", "BACKUPS", "SIZE", "ACTION"].map(str::to_owned).to_vec()];
@@ -62,13 +59,8 @@ impl Prune {
                     (false, None) => "keep: it may be the last copy; name the PVC to remove it",
                 };
                 let size = one.bytes.map_or_else(|| "<unknown>".to_owned(), size::bytes);
-                rows.push(vec![
-                    format!("{namespace}/{name}"),
-                    one.name.clone(),
-                    one.backups.to_string(),
-                    size,
-                    action.to_owned(),
-                ]);
+                let claim = format!("{namespace}/{name}");
+                rows.push(table::row(&[&claim, &one.name, &one.backups, &size, &action]));
             }
             let doomed = found
                 .into_iter()
@@ -76,12 +68,8 @@ impl Prune {
             // Separately, because only an administrator may remove PVs.
             let (volumes, series): (Vec<_>, _) =
                 doomed.map(|one| one.name).partition(|name| name.starts_with("pv/"));
-            removals.extend(
-                [volumes, series]
-                    .into_iter()
-                    .filter(|names| !names.is_empty())
-                    .map(|names| (claim, names)),
-            );
+            let groups = [volumes, series].into_iter().filter(|names| !names.is_empty());
+            removals.extend(groups.map(|names| (claim, names)));
         }
         if rows.len() > 1 {
             print::text(&table::render(&rows))?;
@@ -107,8 +95,6 @@ async fn prune(claim: Claim<'_>, remove: Option<Vec<String>>) -> Result<()> {
 
 async fn leftovers(claim: Claim<'_>) -> Result<Vec<Leftover>> {
     prune(claim, None).await?;
-    match claim.client.get_as::<VolumeBackup>(claim.namespace, claim.name).await {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        found => Ok(found?.status.leftovers),
-    }
+    let found = claim.client.get_as::<VolumeBackup>(claim.namespace, claim.name).await;
+    Ok(unless_absent(found)?.map(|it| it.status.leftovers).unwrap_or_default())
 }

@@ -72,6 +72,14 @@ impl Claim<'_> {
         }
     }
 
+    pub async fn annotate(self, key: &str, value: &str) -> Result<()> {
+        let annotate = |claim: &mut PersistentVolumeClaim| {
+            claim.metadata.annotations.get_or_insert_default().insert(key.into(), value.into());
+            Ok(())
+        };
+        Box::pin(self.modify(annotate)).await
+    }
+
     /// Waits until the operation has finished.
     pub async fn follow(self, operation: &Operation, timeout: Duration) -> Result<Status> {
         let doing = |now: &Operation| {

@@ -198,14 +198,10 @@ impl Restore {
         let is_backing_up = record.job.as_ref().is_some_and(|job| job.stage == Stage::BackingUp);
         if is_backing_up && request.from.is_none() && request.backup.is_none() {
             // The backup in progress holds the very data that is to be replaced.
-            let volume =
-                Box::pin(claim.client.get_as("", storage::volume_of(found).unwrap_or_default()))
-                    .await
-                    .ok();
-            let newest = volume_backup::default_backup(
-                &record.backups,
-                record.known(volume.as_ref()).as_ref(),
-            );
+            let name = storage::volume_of(found).unwrap_or_default();
+            let volume = Box::pin(claim.client.get_as("", name)).await.ok();
+            let known = record.known(volume.as_ref());
+            let newest = volume_backup::default_backup(&record.backups, known.as_ref());
             let newest = newest.map_err(|why| CliError::local(format!("{} {why}", claim.name)))?;
             // Without an ID, the leader explains why it refuses.
             request.backup = record.recreated_after.is_none().then(|| newest.id.clone());
@@ -288,10 +284,8 @@ fn is_missing_backup(error: &str) -> bool {
 async fn remove(claim: Claim<'_>, created: &PersistentVolumeClaim) -> Result<()> {
     let uid = created.metadata.uid.clone().unwrap_or_default();
     let options = DeleteOptions { uid, ..DeleteOptions::default() };
-    claim
-        .client
-        .delete(PersistentVolumeClaim::kind(), claim.namespace, claim.name, &options)
-        .await?;
+    let Claim { client, namespace, name } = claim;
+    client.delete(PersistentVolumeClaim::kind(), namespace, name, &options).await?;
     Ok(())
 }
 
@@ -353,20 +347,16 @@ fn consequences(name: &str, record: &Record, request: &Request, pods: &[Pod]) ->
     if record.backups.iter().find(is_wanted).is_some_and(|one| one.changed == Some(true))
         && !record.has_restore_hook
     {
-        lines.push(
-            "Files changed while that backup was made, so a database in it may be corrupt."
-                .to_owned(),
-        );
+        let text = "Files changed while that backup was made, so a database in it may be corrupt.";
+        lines.push(text.to_owned());
     }
     for one in pods {
         let fate = match pod::controller_of(&one.metadata) {
             Some(_) => "replaced",
             None => "deleted, and has no controller to replace it",
         };
-        lines.push(format!(
-            "Pod {} will be {fate}.",
-            one.metadata.name.as_deref().unwrap_or_default()
-        ));
+        let name = one.metadata.name.as_deref().unwrap_or_default();
+        lines.push(format!("Pod {name} will be {fate}."));
     }
     lines.extend(request.lost_node.iter().map(|node| {
         format!("Node {node} is not ready. Make sure that it is down, or its pods will run twice.")

@@ -2,7 +2,6 @@
 
 mod report;
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -18,7 +17,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, unless_absent};
+use crate::local::file::read_up_to;
 use crate::output::{JsonFormat, print};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -131,11 +131,9 @@ fn nonce() -> String {
 
 fn read_ca_file(path: &Path) -> Result<String> {
     let invalid = |why: String| CliError::local(format!("--ca-file {}: {why}", path.display()));
-    let mut text = String::new();
-    let size = std::fs::File::open(path)
-        .and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_string(&mut text))
-        .map_err(|error| invalid(error.to_string()))?;
-    if size as u64 > MAX_CA_FILE_BYTES || !quorate_pki::is_certificate_chain(text.as_bytes()) {
+    let text = read_up_to(path, MAX_CA_FILE_BYTES + 1).map_err(|e| invalid(e.to_string()))?;
+    if text.len() as u64 > MAX_CA_FILE_BYTES || !quorate_pki::is_certificate_chain(text.as_bytes())
+    {
         let limit = MAX_CA_FILE_BYTES / 1024;
         return Err(invalid(format!("must hold only PEM certificates, up to {limit} KiB")));
     }
@@ -144,12 +142,9 @@ fn read_ca_file(path: &Path) -> Result<String> {
 
 fn read_key_file(path: &Path) -> Result<Vec<u8>> {
     let invalid = |why: &str| CliError::local(format!("--eab-key-file {}: {why}", path.display()));
-    let mut text = String::new();
-    let size = std::fs::File::open(path)
-        .and_then(|file| file.take(MAX_KEY_FILE_BYTES + 1).read_to_string(&mut text))
-        .map_err(|error| invalid(&error.to_string()))?;
+    let text = read_up_to(path, MAX_KEY_FILE_BYTES + 1).map_err(|e| invalid(&e.to_string()))?;
     let key = URL_SAFE_NO_PAD.decode(text.trim().trim_end_matches('=')).ok();
-    key.filter(|key| !key.is_empty() && size as u64 <= MAX_KEY_FILE_BYTES)
+    key.filter(|key| !key.is_empty() && text.len() as u64 <= MAX_KEY_FILE_BYTES)
         .ok_or_else(|| invalid("must hold only the HMAC key from the CA, in base64url"))
 }
 
@@ -184,11 +179,7 @@ async fn patch(client: &Client, data: &Value) -> Result<bool> {
     let (patch, options) = (json!({"data": data}), PatchOptions::default());
     let patched =
         client.patch(&kinds::CONFIG_MAP, NAMESPACE, SETTINGS, PatchType::Merge, &patch, &options);
-    match Box::pin(patched).await {
-        Ok(_) => Ok(true),
-        Err(error) if error.is_not_found() => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    Ok(unless_absent(Box::pin(patched).await)?.is_some())
 }
 
 /// Waits until the leader has registered with the current settings. Returns the account's URL.
@@ -227,10 +218,10 @@ async fn retry(client: &Client) -> Result<()> {
 
 async fn disable(client: &Client) -> Result<()> {
     let options = DeleteOptions::default();
-    match Box::pin(client.delete(&kinds::CONFIG_MAP, NAMESPACE, SETTINGS, &options)).await {
-        Err(error) if !error.is_not_found() => Err(error.into()),
-        _ => print::line("ACME is disabled. Certificates stay in their Secrets until they expire."),
-    }
+    unless_absent(
+        Box::pin(client.delete(&kinds::CONFIG_MAP, NAMESPACE, SETTINGS, &options)).await,
+    )?;
+    print::line("ACME is disabled. Certificates stay in their Secrets until they expire.")
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_client::{Client, Code, ListOptions, Object};
+use quorate_client::{Client, Code, Object};
 use quorate_objects::acme::{self, Account, CertificateStatus, Settings};
 use quorate_objects::k8s_openapi::api::core::v1::ConfigMap;
 use quorate_objects::k8s_openapi::api::networking::v1::Ingress;
 use quorate_objects::kinds;
 use serde::Serialize;
 
-use crate::context::{Context, list_all};
+use crate::context::{Context, Selectors};
 use crate::error::Result;
 use crate::output::{print, table};
 
@@ -76,8 +76,7 @@ pub async fn show(context: &Context, as_json: bool) -> Result<()> {
     let client = context.client()?;
     let mut report = account(&client).await?;
     let namespace = context.globals.namespace.clone().unwrap_or_default();
-    let options = ListOptions { namespace, ..ListOptions::default() };
-    let (_, ingresses) = Box::pin(list_all(&client, &kinds::INGRESS, options)).await?;
+    let ingresses = Selectors::default().list(&client, &kinds::INGRESS, &namespace).await?;
     report.certificates = rows(&ingresses);
     if as_json {
         return print::json(&report);
@@ -101,16 +100,11 @@ fn render(report: &Report) -> String {
     }
     let headings = ["NAMESPACE", "INGRESS", "SECRET", "HOSTS", "STATE", "EXPIRES", "MESSAGE"];
     let rows = report.certificates.iter().map(|Row { namespace, ingress, hosts, status }| {
-        let cells = [
-            namespace.clone(),
-            ingress.clone(),
-            status.secret.clone(),
-            Vec::from_iter(hosts.iter().map(String::as_str)).join(","),
-            format!("{:?}", status.state),
-            status.not_after.clone().unwrap_or_default(),
-            status.message.clone(),
-        ];
-        cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).to_vec()
+        let hosts = Vec::from_iter(hosts.iter().map(String::as_str)).join(",");
+        let (state, expires) =
+            (format!("{:?}", status.state), status.not_after.clone().unwrap_or_default());
+        let cells = [namespace, ingress, &status.secret, &hosts, &state, &expires, &status.message];
+        cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell.clone() }).to_vec()
     });
     format!("{heading}{}", table::with_headings(&headings, rows))
 }

@@ -6,14 +6,11 @@ use quorate_objects::kinds;
 use quorate_objects::pod_network::{ENCRYPTION_KEY, Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
 use serde_json::json;
 
-use crate::error::Result;
+use crate::error::{Result, unless_absent};
 
 pub async fn read(client: &Client) -> Result<Encryption> {
-    match Box::pin(client.get_as::<ConfigMap>(SETTINGS_NAMESPACE, SETTINGS_NAME)).await {
-        Ok(map) => Ok(Encryption::of(Some(&map))),
-        Err(error) if error.is_not_found() => Ok(Encryption::Off),
-        Err(error) => Err(error.into()),
-    }
+    let map = Box::pin(client.get_as::<ConfigMap>(SETTINGS_NAMESPACE, SETTINGS_NAME)).await;
+    Ok(unless_absent(map)?.map_or(Encryption::Off, |map| Encryption::of(Some(&map))))
 }
 
 /// Creates the ConfigMap, or changes this one key of it.
@@ -27,12 +24,8 @@ pub async fn write(client: &Client, setting: Encryption) -> Result<()> {
     let (kind, options) = (&kinds::CONFIG_MAP, PatchOptions::default());
     let patch =
         client.patch(kind, SETTINGS_NAMESPACE, SETTINGS_NAME, PatchType::Merge, &map, &options);
-    match Box::pin(patch).await {
-        Ok(_) => Ok(()),
-        Err(error) if error.is_not_found() => {
-            Box::pin(client.create(&map, &WriteOptions::default())).await?;
-            Ok(())
-        }
-        Err(error) => Err(error.into()),
+    if unless_absent(Box::pin(patch).await)?.is_none() {
+        Box::pin(client.create(&map, &WriteOptions::default())).await?;
     }
+    Ok(())
 }

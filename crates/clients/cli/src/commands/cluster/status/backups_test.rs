@@ -20,9 +20,7 @@ fn report(options: &[&str], last_uploaded_backup: Option<i64>, data_dir: &str) -
         ..StatusResponse::default()
     };
     let entry = MasterEntry { name: "m1".into(), data_dir: data_dir.into(), ..Default::default() };
-    let master =
-        MasterResponse { entry, pid: None, learner: false, answer: Ok(status), probe: None };
-    evaluated(vec![master], &[], &[], &[])
+    evaluated(vec![MasterResponse::new(entry, Ok(status))], &[], &[], &[])
 }
 
 #[test]

@@ -71,24 +71,22 @@ impl History {
         if self.entries.is_empty() {
             return format!("\n{heading} no entries in this period\n");
         }
-        let mut rows =
-            vec![["BEGAN", "LASTED", "SEVERITY", "CODE", "CAUSE"].map(str::to_owned).to_vec()];
-        for Entry { began, ended, finding, .. } in &self.entries {
+        let headings = ["BEGAN", "LASTED", "SEVERITY", "CODE", "CAUSE"];
+        let rows = self.entries.iter().map(|Entry { began, ended, finding, .. }| {
             let lasted = match *ended {
                 0 => "ongoing".to_owned(),
                 ended if ended <= *began => "-".to_owned(),
                 ended => time::duration(ended.saturating_sub(*began)),
             };
-            let severity = finding.severity.name().to_owned();
-            rows.push(vec![
-                date(*began),
-                lasted,
-                severity,
-                finding.code.clone(),
-                finding.cause.clone(),
-            ]);
-        }
-        format!("\n{heading}\n{}", table::render(&rows))
+            table::row(&[
+                &date(*began),
+                &lasted,
+                &finding.severity.name(),
+                &finding.code,
+                &finding.cause,
+            ])
+        });
+        format!("\n{heading}\n{}", table::with_headings(&headings, rows))
     }
 }
 

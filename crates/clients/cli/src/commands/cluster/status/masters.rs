@@ -30,6 +30,10 @@ pub struct MasterResponse {
 }
 
 impl MasterResponse {
+    pub fn new(entry: MasterEntry, answer: Result<StatusResponse, ClientError>) -> Self {
+        Self { entry, pid: None, learner: false, answer, probe: None }
+    }
+
     /// Is it this member? A file that somebody wrote by hand may call it otherwise.
     fn is(&self, member: &Member) -> bool {
         let name = self.answer.as_ref().map_or(&self.entry.name, |status| &status.name);
@@ -90,13 +94,7 @@ pub fn partition(mut asked: Vec<MasterResponse>) -> (Vec<MasterResponse>, Vec<Ma
         let found = answered.or_else(|| asked.iter().position(|one| one.is(&member)));
         let found = found.map(|at| asked.remove(at));
         let answer = Err(no_response("a different master responds at its URL"));
-        let mut one = found.unwrap_or(MasterResponse {
-            entry: entry(&member),
-            pid: None,
-            learner: false,
-            answer,
-            probe: None,
-        });
+        let mut one = found.unwrap_or(MasterResponse::new(entry(&member), answer));
         one.learner = member.learner;
         one.entry.name = member.name;
         one
@@ -160,13 +158,11 @@ async fn ask_all(entries: Vec<MasterEntry>, tls: Option<&Tls>) -> Vec<MasterResp
     join_all(entries.into_iter().map(|entry| ask(entry, tls))).await
 }
 
-/// Asks one master how it is.
 async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> MasterResponse {
     let status = async { client(&entry.url, tls)?.statuses().await.remove(0).1 };
     // Twice the timeout: a limit on everything, whatever a connection does.
     let answer = timeout(2 * STATUS_TIMEOUT, status).await;
-    let answer = answer.unwrap_or_else(|_| Err(no_response("request timed out")));
-    MasterResponse { entry, pid: None, learner: false, answer, probe: None }
+    MasterResponse::new(entry, answer.unwrap_or_else(|_| Err(no_response("request timed out"))))
 }
 
 /// Queries a master again if it has responded before.

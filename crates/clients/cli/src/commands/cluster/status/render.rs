@@ -170,14 +170,8 @@ fn master(master: &Master, quorum: bool) -> Vec<String> {
 fn node(node: &Node, pods_unknown: bool) -> Vec<String> {
     let pods =
         if pods_unknown { "-".to_owned() } else { format!("{}/{}", node.pods_ready, node.pods) };
-    vec![
-        node.name.clone(),
-        node.status.clone(),
-        node.address.clone(),
-        pods,
-        pid(node.pid),
-        version(&node.version),
-    ]
+    let (pid, version) = (pid(node.pid), version(&node.version));
+    table::row(&[&node.name, &node.status, &node.address, &pods, &pid, &version])
 }
 
 fn version(version: &str) -> String {

@@ -242,10 +242,8 @@ pub fn build(
     let answers: Vec<&StatusResponse> = masters::answers(members).collect();
     let most_current = answers.iter().max_by_key(|answer| answer.revision);
     let leader = answers.iter().find(|answer| answer.name == verdict.leader).copied();
-    let masters: Vec<_> = members
-        .iter()
-        .map(|one| Master::new(one, masters::members(members), leader, &verdict))
-        .collect();
+    let row = |one| Master::new(one, masters::members(members), leader, &verdict);
+    let masters: Vec<_> = members.iter().map(row).collect();
     let (listed, quorum) = (seen.nodes.known().map(Vec::as_slice), verdict.quorum);
     // A user who may not list nodes still gets the masters' counts.
     let counts = most_current.filter(|answer| listed.is_none() && answer.nodes_total > 0);
@@ -340,15 +338,13 @@ fn node_rows(
         let (pods, pods_ready) = counts.get(name).copied().unwrap_or_default();
         let info = object.status.as_ref().and_then(|status| status.node_info.as_ref());
         let version = info.map_or("", |info| info.kubelet_version.trim_start_matches("quorate-"));
+        let problem = condition.filter(|_| !ready).and_then(|it| it.message.clone());
         Node {
             name: name.to_owned(),
             status,
             ready,
             shutting_down: condition.is_some_and(|c| c.reason.as_deref() == Some(node::SHUTDOWN)),
-            message: condition
-                .filter(|_| !ready)
-                .and_then(|c| c.message.clone())
-                .unwrap_or_default(),
+            message: problem.unwrap_or_default(),
             address: node::address(object, "InternalIP").unwrap_or_default().to_owned(),
             version: version.to_owned(),
             pods,

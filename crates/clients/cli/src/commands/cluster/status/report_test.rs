@@ -1,6 +1,7 @@
 use quorate_client::v1::{Member, ProbeResponse};
 use quorate_client::{ClientError, Code, MasterEntry};
 use quorate_health::applications::codes as applications;
+use quorate_health::control_plane::codes::CA_ROTATION_UNFINISHED;
 use quorate_health::{Seen, Subject, evaluate};
 use quorate_pki::Refusal;
 use serde_json::json;
@@ -14,7 +15,7 @@ use super::*;
 fn master(name: &str, answer: Result<StatusResponse, ClientError>) -> MasterResponse {
     let (url, data_dir) = (format!("http://{name}"), format!("/c/{name}/data").into());
     let entry = MasterEntry { name: name.into(), url, data_dir, ..MasterEntry::default() };
-    MasterResponse { entry, pid: None, learner: false, answer, probe: None }
+    MasterResponse::new(entry, answer)
 }
 
 /// One that somebody has started on another machine.
@@ -73,6 +74,17 @@ fn report(masters: Vec<MasterResponse>) -> Report {
     evaluated(masters, &[], &[], &[])
 }
 
+/// The report of a leader, a follower and `m3`.
+fn with_third(m3: MasterResponse) -> Report {
+    report(vec![alive("m1", "leader"), alive("m2", "follower"), m3])
+}
+
+/// A member that is in contact with its leader.
+fn member(name: &str) -> Member {
+    let (name, client_url) = (name.to_owned(), format!("http://{name}"));
+    Member { name, client_url, lag: Some(0), last_contact_ms: Some(0), ..Member::default() }
+}
+
 #[test]
 fn all_well() {
     let r = report(vec![alive("m1", "follower"), alive("m2", "leader"), alive("m3", "follower")]);
@@ -122,7 +134,7 @@ fn the_api_address_shows_its_holder_or_its_failure() {
 
 #[test]
 fn a_failure_counts_once_whether_the_leader_or_the_client_sees_it() {
-    let with = |m3| report(vec![alive("m1", "leader"), alive("m2", "follower"), m3]).verdict;
+    let with = |m3| with_third(m3).verdict;
     let (up, down) = (with(alive("m3", "follower")), with(dead("m3")));
     let slow = with(master("m3", Err(no_response("timed out"))));
     for (served, own) in [(&up, &down), (&down, &up), (&down, &slow)] {
@@ -164,26 +176,19 @@ fn damage_is_a_problem_with_or_without_alarm() {
 
 fn probed(asked: MasterResponse, read_error: &str, unreachable: &[&str]) -> MasterResponse {
     let unreachable = unreachable.iter().map(|name| (*name).to_owned()).collect();
-    MasterResponse {
-        probe: Some(ProbeResponse {
-            read_error: read_error.into(),
-            unreachable,
-            callers: Vec::new(),
-        }),
-        ..asked
-    }
+    let probe = ProbeResponse { read_error: read_error.into(), unreachable, callers: Vec::new() };
+    MasterResponse { probe: Some(probe), ..asked }
 }
 
 #[test]
 fn a_master_that_answers_but_is_stuck_or_cut_off_is_no_spare() {
-    let with = |m3| report(vec![alive("m1", "leader"), alive("m2", "follower"), m3]);
-    let r = with(probed(alive("m3", "follower"), "", &[]));
+    let r = with_third(probed(alive("m3", "follower"), "", &[]));
     assert_eq!((r.health, r.tolerance), ("healthy", 1));
-    let r = with(probed(alive("m3", "follower"), "it lags", &[]));
+    let r = with_third(probed(alive("m3", "follower"), "it lags", &[]));
     assert_eq!((r.health, r.tolerance), ("degraded", 0));
     assert!(r.problems[0].contains("m3 is running but not serving (it lags)"), "{:?}", r.problems);
     // Both follow the leader, but could not elect another.
-    let r = with(probed(alive("m3", "follower"), "", &["m2"]));
+    let r = with_third(probed(alive("m3", "follower"), "", &["m2"]));
     assert_eq!((r.health, r.tolerance), ("degraded", 0));
     assert!(r.problems[0].contains("m3 cannot reach m2"), "{:?}", r.problems);
 }
@@ -197,30 +202,20 @@ fn a_leader_that_cannot_serve_a_read_has_no_quorum() {
 
 #[test]
 fn two_clusters_under_one_id_are_not_healthy() {
-    let members = |names: &[&str]| {
-        let member = |name: &&str| Member {
-            name: (*name).into(),
-            lag: Some(0),
-            last_contact_ms: Some(0),
-            ..Member::default()
-        };
-        names.iter().map(member).collect()
-    };
+    let split =
+        |m1, m2| report(vec![master("m1", Ok(m1)), master("m2", Ok(m2)), alive("m3", "follower")]);
+    let members = |names: &[&str]| names.iter().copied().map(member).collect();
     let alone = StatusResponse { members: members(&["m1"]), ..answer("m1", "leader", 9) };
-    let real = StatusResponse {
-        members: members(&["m1", "m2", "m3"]),
-        has_quorum: true,
-        ..answer("m2", "leader", 5)
-    };
-    let r = report(vec![master("m1", Ok(alone)), master("m2", Ok(real)), alive("m3", "follower")]);
+    let real =
+        StatusResponse { members: members(&["m1", "m2", "m3"]), ..answer("m2", "leader", 5) };
+    let with_quorum = StatusResponse { has_quorum: true, ..real.clone() };
+    let r = split(alone, with_quorum);
     assert_eq!(r.health, "degraded");
     assert!(r.problems[0].contains("two clusters have this id"), "{:?}", r.problems);
 
     // The same when the real cluster has the higher term.
     let alone = StatusResponse { members: members(&["m1"]), ..answer("m1", "leader", 1) };
-    let real =
-        StatusResponse { members: members(&["m1", "m2", "m3"]), ..answer("m2", "leader", 5) };
-    let r = report(vec![master("m1", Ok(alone)), master("m2", Ok(real)), alive("m3", "follower")]);
+    let r = split(alone, real);
     assert_eq!((r.health, r.tolerance), ("degraded", 0));
     assert!(r.problems[0].contains("m1 belongs to the other one"), "{:?}", r.problems);
 }
@@ -229,10 +224,8 @@ fn two_clusters_under_one_id_are_not_healthy() {
 fn an_open_upgrade_and_differing_flags_are_warnings() {
     let new = |name, role, minutes| {
         let options = vec![format!("--history-minutes={minutes}")];
-        master(
-            name,
-            Ok(StatusResponse { newest_cluster_version: 2, options, ..answer(name, role, 5) }),
-        )
+        let status = StatusResponse { newest_cluster_version: 2, options, ..answer(name, role, 5) };
+        master(name, Ok(status))
     };
     let r =
         report(vec![new("m1", "leader", 10), new("m2", "follower", 10), new("m3", "follower", 0)]);
@@ -296,16 +289,8 @@ fn of_two_leaders_the_newest_term_counts() {
 /// `m3` was replaced by `m4`, and `m5` added as a learner, behind the file's back.
 #[test]
 fn the_members_count_and_not_the_file() {
-    let voters = ["m1", "m2", "m4"].map(|name| (name, false));
-    let member = |(name, learner): (&str, bool)| Member {
-        name: name.into(),
-        client_url: format!("http://{name}"),
-        learner,
-        lag: Some(0),
-        last_contact_ms: Some(0),
-        ..Member::default()
-    };
-    let members: Vec<_> = voters.into_iter().chain([("m5", true)]).map(member).collect();
+    let members =
+        vec![member("m1"), member("m2"), member("m4"), Member { learner: true, ..member("m5") }];
     let leader = master("m1", Ok(StatusResponse { members, ..answer("m1", "leader", 5) }));
     let mut asked = vec![leader, alive("m2", "follower"), dead("m3")];
     let unknown: Vec<_> =
@@ -319,10 +304,8 @@ fn the_members_count_and_not_the_file() {
     assert_eq!(names, [("m1", false), ("m2", false), ("m4", false), ("m5", true)]);
     assert_eq!((r.quorum, r.tolerance), (true, 1));
     let [problem] = r.problems.as_slice() else { panic!("{:?}", r.problems) };
-    assert!(
-        problem.starts_with("m5 ") && problem.contains("systemctl start quorate-master"),
-        "{problem}"
-    );
+    assert!(problem.starts_with("m5 "), "{problem}");
+    assert!(problem.contains("systemctl start quorate-master"), "{problem}");
 }
 
 #[test]
@@ -335,12 +318,8 @@ fn nobody_is_told_to_start_here_what_runs_elsewhere() {
     assert!(r.problems[1].contains("quorate agent"), "{:?}", r.problems);
     let r = report(["m1", "m2", "m3"].map(|name| elsewhere(dead(name))).into());
     assert!(r.problems[0].contains("/c/cluster.json"), "{:?}", r.problems);
-    assert!(
-        !r.problems.iter().any(|problem| problem.contains("members remove")),
-        "{:?}",
-        r.problems
-    );
-    assert!(!r.problems.iter().any(|problem| problem.contains("quorate up")), "{:?}", r.problems);
+    let all = r.problems.join("\n");
+    assert!(!all.contains("members remove") && !all.contains("quorate up"), "{all}");
 }
 
 #[test]
@@ -378,8 +357,7 @@ fn nodes_and_their_pods() {
     let agents = [(NodeEntry { name: "n3".into(), ..NodeEntry::default() }, None)];
     let pods = [pod("Running", "True"), pod("Pending", "False"), pod("Succeeded", "False")];
     let nodes = [node_with("n2", "Unknown", ""), node_with("n1", "True", "")];
-    let masters = vec![alive("m1", "leader")];
-    let r = evaluated(masters, &agents, &nodes, &pods);
+    let r = evaluated(vec![alive("m1", "leader")], &agents, &nodes, &pods);
     let names: Vec<_> = r.nodes.iter().map(|n| (n.name.as_str(), n.status.as_str())).collect();
     assert_eq!(names, [("n1", "Ready"), ("n2", "NotReady"), ("n3", "Unknown")]);
     assert_eq!((r.nodes[0].pods, r.nodes[0].pods_ready), (2, 1));
@@ -405,25 +383,19 @@ fn a_flag_that_only_some_masters_set_is_a_warning() {
 
 #[test]
 fn backups_certificates_and_warnings_are_summarized() {
+    let rotating = CA_ROTATION_UNFINISHED.finding(Subject::cluster(), "rotating");
     let with = |name, role, time| {
         let status = StatusResponse {
             last_backup: time,
             certificate_expires: time,
             encryption_key: "k1".into(),
-            findings: vec![
-                quorate_health::control_plane::codes::CA_ROTATION_UNFINISHED
-                    .finding(Subject::cluster(), "rotating")
-                    .into(),
-            ],
+            findings: vec![rotating.clone().into()],
             ..answer(name, role, 5)
         };
         master(name, Ok(status))
     };
-    let r = report(vec![
-        with("m1", "leader", 10),
-        with("m2", "follower", 20),
-        with("m3", "follower", 0),
-    ]);
+    let masters = [("m1", "leader", 10), ("m2", "follower", 20), ("m3", "follower", 0)];
+    let r = report(masters.map(|(name, role, time)| with(name, role, time)).into());
     assert_eq!((r.last_backup, r.certificate_expires), (Some(20), Some(10)));
     assert_eq!((r.health, r.encryption_key.as_str()), ("healthy", "k1"));
     assert!(matches!(&r.warnings[..], [only] if only.starts_with("rotating")), "{:?}", r.warnings);
@@ -431,12 +403,8 @@ fn backups_certificates_and_warnings_are_summarized() {
 
 #[test]
 fn a_master_that_has_moved_is_queried_at_its_new_address() {
-    let member = |name: &str, host: &str| Member {
-        name: name.into(),
-        client_url: format!("http://{host}"),
-        ..Member::default()
-    };
-    let members = vec![member("m1", "m1"), member("m2", "moved"), member("m3", "m3")];
+    let moved = Member { client_url: "http://moved".into(), ..member("m2") };
+    let members = vec![member("m1"), moved, member("m3")];
     let survivor = master("m1", Ok(StatusResponse { members, ..answer("m1", "follower", 5) }));
     let mut asked = vec![survivor, dead("m2"), dead("m3")];
     let entry = unqueried_members(&asked, &asked).remove(0);

@@ -62,7 +62,7 @@ async fn show_plan(context: &Context, output: Option<JsonFormat>) -> Result<Exit
         Box::pin(super::status::health(&context.cluster()?, context.hooks.find_process)).await?;
     let plan = plan::Plan::new(&report, context.hooks.version);
     match output {
-        Some(JsonFormat::Json) => print::data(&print::to_json(&serde_json::to_value(&plan)?)?)?,
+        Some(JsonFormat::Json) => print::json(&plan)?,
         None => print::text(&plan.render())?,
     }
     Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -67,9 +67,7 @@ impl Plan {
             version: node.version.clone(),
             outdated: is_older(&node.version, target),
         });
-        let safe = ordered
-            .iter()
-            .filter(|master| report.verdict.can_lose(&[master.name.as_str()]).is_ok());
+        let safe = ordered.iter().filter(|it| report.verdict.can_lose(&[it.name.as_str()]).is_ok());
         let mut plan = Self {
             target_version: target.to_owned(),
             cluster_version: report.cluster_version,
@@ -166,14 +164,11 @@ impl Plan {
                 (version, true) => (version, "needed"),
                 (version, false) => (version, "done"),
             };
-            [kind, one.name.as_str(), one.state.as_str(), version, upgrade]
-                .map(str::to_owned)
-                .to_vec()
+            table::row(&[&kind, &one.name, &one.state, &version, &upgrade])
         };
         let headings = ["COMPONENT", "NAME", "STATE", "VERSION", "UPGRADE"];
-        let mut rows = vec![headings.map(str::to_owned).to_vec()];
-        rows.extend(self.masters.iter().map(|master| row("master", master)));
-        rows.extend(self.agents.iter().map(|agent| row("agent", agent)));
+        let masters = self.masters.iter().map(|master| row("master", master));
+        let rows = masters.chain(self.agents.iter().map(|agent| row("agent", agent)));
         let safe = match self.safe_to_restart.as_slice() {
             [] => "none".to_owned(),
             names => format!("{} (one at a time)", names.join(", ")),
@@ -182,7 +177,7 @@ impl Plan {
             "Target release:  {}\nCluster version: {}\n\n{}\nSafe to restart: {safe}\nNext: {}\n",
             self.target_version,
             self.cluster_version,
-            table::render(&rows),
+            table::with_headings(&headings, rows),
             self.advice
         )
     }

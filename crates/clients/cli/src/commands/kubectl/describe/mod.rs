@@ -7,12 +7,12 @@ mod workload;
 mod writer;
 
 use clap::Args;
-use quorate_client::{Client, ListOptions, Object};
+use quorate_client::{Client, Object};
 use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
-use crate::context::{Context, Selectors, list_all};
-use crate::error::{CliError, Result};
+use crate::context::{Context, Selectors};
+use crate::error::Result;
 use crate::json::{int, list, text};
 use crate::output::print;
 use crate::resource;
@@ -35,20 +35,15 @@ impl Describe {
     pub async fn run(self, context: &Context) -> Result<()> {
         self.selectors.check()?;
         let client = context.client()?;
-        let mut found: Vec<(&'static Kind, Object)> = Vec::new();
+        let mut found = Vec::new();
         for target in resource::resolve(&client, &self.what).await? {
             let kind = target.kind;
             let namespace = if self.all_namespaces { "" } else { context.namespace_for(kind) };
-            match target.name {
-                Some(name) => {
-                    found.extend(named(&client, kind, namespace, name).await?);
-                }
-                None => {
-                    let options = self.selectors.options(namespace);
-                    let all = list_all(&client, kind, options).await?.1;
-                    found.extend(all.into_iter().map(|object| (kind, object)));
-                }
-            }
+            let objects = match target.name {
+                Some(name) => named(&client, kind, namespace, name).await?,
+                None => self.selectors.list(&client, kind, namespace).await?,
+            };
+            found.extend(objects.into_iter().map(|object| (kind, object)));
         }
         if found.is_empty() {
             eprintln!("No resources found");
@@ -67,24 +62,14 @@ impl Describe {
 }
 
 /// The object of that name or, as kubectl does, all whose names begin with it.
-async fn named(
-    client: &Client,
-    kind: &'static Kind,
-    namespace: &str,
-    name: &str,
-) -> Result<Vec<(&'static Kind, Object)>> {
-    let error: CliError = match client.get(kind, namespace, name).await {
-        Ok(object) => return Ok(vec![(kind, object)]),
-        Err(error) => error.into(),
+async fn named(client: &Client, kind: &Kind, namespace: &str, name: &str) -> Result<Vec<Object>> {
+    let missing = match client.get(kind, namespace, name).await {
+        Err(error) if error.is_not_found() => error,
+        found => return Ok(vec![found?]),
     };
-    if !error.is_not_found() {
-        return Err(error);
-    }
-    let options = ListOptions { namespace: namespace.to_owned(), ..ListOptions::default() };
-    let all = list_all(client, kind, options).await?.1;
-    let matching: Vec<_> =
-        all.into_iter().filter(|o| o.name.starts_with(name)).map(|o| (kind, o)).collect();
-    if matching.is_empty() { Err(error) } else { Ok(matching) }
+    let mut matching = Selectors::default().list(client, kind, namespace).await?;
+    matching.retain(|object| object.name.starts_with(name));
+    if matching.is_empty() { Err(missing.into()) } else { Ok(matching) }
 }
 
 async fn describe(client: &Client, kind: &Kind, value: &Value, w: &mut Writer) -> Result<()> {
@@ -132,17 +117,13 @@ async fn events(client: &Client, kind: &Kind, object: &Object, w: &mut Writer) -
         return Ok(());
     }
     let fields = format!("involvedObject.kind={},involvedObject.name={}", kind.kind, object.name);
-    let namespace = object.namespace.clone();
-    let options = ListOptions { namespace, fields, ..ListOptions::default() };
-    let found = list_all(client, resource::by_name("events")?, options).await?.1;
-    let mut found: Vec<Value> = found.into_iter().map(|event| event.value).collect();
+    let mut found = super::events::matching(client, &object.namespace, fields).await?;
     // Events of an earlier object of the same name are not this one's. Node events carry the
     // node's name as uid in some writers, so nodes are not checked.
     found.retain(|event| {
         let uid = text(event, "/involvedObject/uid");
         *kind == kinds::NODE || uid.is_empty() || uid == object.uid
     });
-    super::events::sort(&mut found);
     if found.is_empty() {
         w.field("Events", "<none>");
         return Ok(());
@@ -158,13 +139,8 @@ async fn events(client: &Client, kind: &Kind, object: &Object, w: &mut Writer) -
         let component = text(event, "/source/component");
         let from =
             if component.is_empty() { text(event, "/reportingComponent") } else { component };
-        rows.push(strings(&[
-            text(event, "/type"),
-            text(event, "/reason"),
-            &age,
-            from,
-            text(event, "/message").trim(),
-        ]));
+        let [kind, reason, message] = ["/type", "/reason", "/message"].map(|it| text(event, it));
+        rows.push(strings(&[kind, reason, &age, from, message.trim()]));
     }
     w.table(&rows);
     Ok(())
@@ -178,12 +154,9 @@ fn conditions(value: &Value, w: &mut Writer) {
     w.line("Conditions:");
     let mut rows = vec![strings(&["Type", "Status", "Reason", "Message"])];
     for condition in conditions {
-        rows.push(strings(&[
-            text(condition, "/type"),
-            text(condition, "/status"),
-            text(condition, "/reason"),
-            text(condition, "/message"),
-        ]));
+        rows.push(strings(
+            &["/type", "/status", "/reason", "/message"].map(|it| text(condition, it)),
+        ));
     }
     w.table(&rows);
 }

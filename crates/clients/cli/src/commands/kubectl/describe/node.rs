@@ -1,14 +1,14 @@
 //! Node details for `describe`: conditions, capacity and non-terminated pods.
 
-use quorate_client::{Client, ListOptions};
+use quorate_client::Client;
+use quorate_objects::kinds;
 use serde_json::Value;
 
 use super::writer::Writer;
 use super::{conditions, metadata, strings};
-use crate::context::list_all;
+use crate::context::Selectors;
 use crate::error::Result;
 use crate::json::{list, pairs, text};
-use crate::resource;
 
 pub async fn describe(client: &Client, node: &Value, w: &mut Writer) -> Result<()> {
     metadata(node, w);
@@ -18,8 +18,7 @@ pub async fn describe(client: &Client, node: &Value, w: &mut Writer) -> Result<(
             .replace("=:", ":")
     };
     w.list("Taints", &list(node, "/spec/taints").iter().map(taint).collect::<Vec<_>>());
-    let unschedulable = node["spec"]["unschedulable"].as_bool() == Some(true);
-    w.field("Unschedulable", if unschedulable { "true" } else { "false" });
+    w.field("Unschedulable", &(node["spec"]["unschedulable"] == true).to_string());
     conditions(node, w);
     w.section("Addresses", |w| {
         for address in list(node, "/status/addresses") {
@@ -47,26 +46,25 @@ pub async fn describe(client: &Client, node: &Value, w: &mut Writer) -> Result<(
 
 async fn pods(client: &Client, node: &Value, w: &mut Writer) -> Result<()> {
     let fields = format!("spec.nodeName={}", text(node, "/metadata/name"));
-    let options = ListOptions { fields, ..ListOptions::default() };
-    let all = list_all(client, resource::by_name("pods")?, options).await?.1;
+    let all = Selectors::of_fields(fields).list(client, &kinds::POD, "").await?;
     let gone = |pod: &Value| ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
     let pods: Vec<_> = all.iter().filter(|pod| !gone(&pod.value)).collect();
     w.line(&format!("Non-terminated Pods: ({} in total)", pods.len()));
     let mut rows = vec![strings(&["Namespace", "Name", "CPU Requests", "Memory Requests", "Age"])];
     for pod in pods {
         let requests = |name: &str| {
-            let of = |c: &Value| text(c, &format!("/resources/requests/{name}")).to_owned();
-            let all: Vec<String> = list(&pod.value, "/spec/containers").iter().map(of).collect();
-            let given: Vec<&str> =
-                all.iter().map(String::as_str).filter(|amount| !amount.is_empty()).collect();
+            let pointer = format!("/resources/requests/{name}");
+            let all = list(&pod.value, "/spec/containers").iter().map(|it| text(it, &pointer));
+            let given: Vec<&str> = all.filter(|amount| !amount.is_empty()).collect();
             if given.is_empty() { "0".to_owned() } else { given.join("+") }
         };
+        let age = w.age(text(&pod.value, "/metadata/creationTimestamp"));
         rows.push(strings(&[
             &pod.namespace,
             &pod.name,
             &requests("cpu"),
             &requests("memory"),
-            &w.age(text(&pod.value, "/metadata/creationTimestamp")),
+            &age,
         ]));
     }
     w.table(&rows);

@@ -61,10 +61,9 @@ fn one(container: &Value, status: &Value, w: &mut Writer) {
     };
     let ports: Vec<String> = list(container, "/ports").iter().map(port).collect();
     w.field("Ports", &ports.join(", "));
-    let words = |pointer| list(container, pointer).iter().map(plain).collect::<Vec<_>>();
     for (key, pointer) in [("Command", "/command"), ("Args", "/args")] {
         if container.pointer(pointer).is_some() {
-            w.section(key, |w| words(pointer).iter().for_each(|word| w.line(word)));
+            w.section(key, |w| list(container, pointer).iter().for_each(|it| w.line(&plain(it))));
         }
     }
     state("State", &status["state"], w);
@@ -79,12 +78,8 @@ fn one(container: &Value, status: &Value, w: &mut Writer) {
             w.section(key, |w| amounts.iter().for_each(|line| w.line(line)));
         }
     }
-    for (key, pointer) in [
-        ("Liveness", "/livenessProbe"),
-        ("Readiness", "/readinessProbe"),
-        ("Startup", "/startupProbe"),
-    ] {
-        if let Some(probe) = container.pointer(pointer) {
+    for key in ["Liveness", "Readiness", "Startup"] {
+        if let Some(probe) = container.get(format!("{}Probe", key.to_lowercase())) {
             w.field(key, &probe.to_string());
         }
     }
@@ -143,9 +138,8 @@ fn volumes(pod: &Value, w: &mut Writer) {
 
 fn toleration(toleration: &Value) -> String {
     let mut line = text(toleration, "/key").to_owned();
-    match text(toleration, "/operator") {
-        "Exists" => {}
-        _ => line = format!("{line}={}", text(toleration, "/value")),
+    if text(toleration, "/operator") != "Exists" {
+        line = format!("{line}={}", text(toleration, "/value"));
     }
     let effect = text(toleration, "/effect");
     if !effect.is_empty() {

@@ -1,31 +1,28 @@
 //! Deployment, ReplicaSet and Service details for `describe`.
 
-use quorate_client::{Client, ListOptions};
+use quorate_client::Client;
+use quorate_objects::kinds;
 use serde_json::Value;
 
 use super::writer::Writer;
 use super::{conditions, metadata};
-use crate::context::list_all;
+use crate::context::Selectors;
 use crate::error::Result;
 use crate::json::{int, list, pairs, plain, text};
-use crate::resource;
 
 pub async fn deployment(client: &Client, value: &Value, w: &mut Writer) -> Result<()> {
     w.field("CreationTimestamp", text(value, "/metadata/creationTimestamp"));
     metadata(value, w);
-    w.field("Selector", &pairs(value, "/spec/selector/matchLabels", "=").join(","));
+    let labels = pairs(value, "/spec/selector/matchLabels", "=").join(",");
+    w.field("Selector", &labels);
     let count = |name: &str| int(value, &format!("/status/{name}"));
-    w.field(
-        "Replicas",
-        &format!(
-            "{} desired | {} updated | {} total | {} available | {} unavailable",
-            int(value, "/spec/replicas"),
-            count("updatedReplicas"),
-            count("replicas"),
-            count("availableReplicas"),
-            count("unavailableReplicas"),
-        ),
+    let (desired, total) = (int(value, "/spec/replicas"), count("replicas"));
+    let [updated, up, down] =
+        ["updatedReplicas", "availableReplicas", "unavailableReplicas"].map(count);
+    let replicas = format!(
+        "{desired} desired | {updated} updated | {total} total | {up} available | {down} unavailable"
     );
+    w.field("Replicas", &replicas);
     w.field("StrategyType", text(value, "/spec/strategy/type"));
     w.field("MinReadySeconds", &int(value, "/spec/minReadySeconds").to_string());
     if let Some(rolling) = value.pointer("/spec/strategy/rollingUpdate") {
@@ -35,13 +32,8 @@ pub async fn deployment(client: &Client, value: &Value, w: &mut Writer) -> Resul
     }
     template(value, w);
     conditions(value, w);
-    let options = ListOptions {
-        namespace: text(value, "/metadata/namespace").to_owned(),
-        labels: pairs(value, "/spec/selector/matchLabels", "=").join(","),
-        ..ListOptions::default()
-    };
-    let uid = text(value, "/metadata/uid");
-    let all = list_all(client, resource::by_name("replicasets")?, options).await?.1;
+    let (namespace, uid) = (text(value, "/metadata/namespace"), text(value, "/metadata/uid"));
+    let all = Selectors::of_labels(labels).list(client, &kinds::REPLICA_SET, namespace).await?;
     let owned = |set: &&quorate_client::Object| {
         list(&set.value, "/metadata/ownerReferences").iter().any(|o| text(o, "/uid") == uid)
     };
@@ -60,15 +52,9 @@ pub fn replica_set(value: &Value, w: &mut Writer) {
     for owner in list(value, "/metadata/ownerReferences") {
         w.field("Controlled By", &format!("{}/{}", text(owner, "/kind"), text(owner, "/name")));
     }
-    w.field(
-        "Replicas",
-        &format!(
-            "{} current / {} desired / {} ready",
-            int(value, "/status/replicas"),
-            int(value, "/spec/replicas"),
-            int(value, "/status/readyReplicas"),
-        ),
-    );
+    let [current, desired, ready] =
+        ["/status/replicas", "/spec/replicas", "/status/readyReplicas"].map(|it| int(value, it));
+    w.field("Replicas", &format!("{current} current / {desired} desired / {ready} ready"));
     template(value, w);
     conditions(value, w);
 }
@@ -98,12 +84,12 @@ pub async fn service(client: &Client, value: &Value, w: &mut Writer) -> Result<(
     w.field("Type", text(value, "/spec/type"));
     w.field("IP", text(value, "/spec/clusterIP"));
     w.field("Session Affinity", text(value, "/spec/sessionAffinity"));
-    let options = ListOptions {
-        namespace: text(value, "/metadata/namespace").to_owned(),
-        labels: format!("kubernetes.io/service-name={}", text(value, "/metadata/name")),
-        ..ListOptions::default()
-    };
-    let slices = list_all(client, resource::by_name("endpointslices")?, options).await?.1;
+    let of_service = Selectors::of_labels(format!(
+        "kubernetes.io/service-name={}",
+        text(value, "/metadata/name")
+    ));
+    let slices =
+        of_service.list(client, &kinds::ENDPOINT_SLICE, text(value, "/metadata/namespace")).await?;
     for port in list(value, "/spec/ports") {
         let name = text(port, "/name");
         let shown = if name.is_empty() { "<unset>" } else { name };

@@ -8,7 +8,6 @@ use crate::output::table;
 
 const WIDTH: usize = 24;
 
-/// Collects the text.
 pub struct Writer {
     text: String,
     indent: usize,
@@ -92,9 +91,7 @@ impl Writer {
                     w.value(&format!("[{at}]"), item);
                 }
             }),
-            Value::Array(list) => {
-                self.list(key, &list.iter().map(plain).collect::<Vec<_>>());
-            }
+            Value::Array(list) => self.list(key, &list.iter().map(plain).collect::<Vec<_>>()),
             Value::String(text) if text.contains('\n') => {
                 self.section(key, |w| text.lines().for_each(|line| w.line(line)));
             }

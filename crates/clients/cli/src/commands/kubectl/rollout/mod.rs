@@ -5,13 +5,12 @@ pub mod progress;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::{Client, ListOptions, Object, PatchOptions, PatchType};
-use quorate_objects::Kind;
-use quorate_objects::{duration, kinds, rollback};
+use quorate_client::{Client, Object, PatchOptions, PatchType};
+use quorate_objects::{Kind, duration, kinds, rollback};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::context::{Context, bounded, list_all};
+use crate::context::{Context, Selectors, bounded};
 use crate::error::{CliError, Result};
 use crate::json::{int, list, text};
 use crate::object_watch::ObjectWatch;
@@ -160,6 +159,10 @@ struct Workload<'a> {
 }
 
 impl Workload<'_> {
+    fn reference(&self) -> String {
+        reference(self.kind, &self.object.name)
+    }
+
     async fn status(&self, limit: Duration, wait: bool) -> Result<()> {
         if !wait {
             let (Progress::Waiting(text) | Progress::Done(text)) = progress(&self.object.value)?;
@@ -195,14 +198,11 @@ impl Workload<'_> {
     /// The templates that there were, with their numbers and causes, the oldest first.
     async fn revisions(&self) -> Result<Vec<Revision>> {
         let sets = self.kind.kind == "Deployment";
-        let keepers = if sets { "replicasets" } else { "controllerrevisions" };
-        let options =
-            ListOptions { namespace: self.object.namespace.clone(), ..ListOptions::default() };
-        let all = list_all(self.client, resource::by_name(keepers)?, options).await?.1;
+        let keepers = if sets { &kinds::REPLICA_SET } else { &kinds::CONTROLLER_REVISION };
+        let all = Selectors::default().list(self.client, keepers, &self.object.namespace).await?;
         let owned = |keeper: &Object| {
-            list(&keeper.value, "/metadata/ownerReferences")
-                .iter()
-                .any(|owner| text(owner, "/uid") == self.object.uid)
+            let owners = list(&keeper.value, "/metadata/ownerReferences");
+            owners.iter().any(|owner| text(owner, "/uid") == self.object.uid)
         };
         let revision = |keeper: Object| if sets { of_set(&keeper) } else { of_revision(&keeper) };
         let mut found: Vec<Revision> = all.into_iter().filter(owned).filter_map(revision).collect();
@@ -211,7 +211,7 @@ impl Workload<'_> {
     }
 
     async fn history(&self) -> Result<()> {
-        print::line(&reference(self.kind, &self.object.name))?;
+        print::line(&self.reference())?;
         let rows =
             self.revisions().await?.into_iter().map(|it| vec![it.number.to_string(), it.cause]);
         print::text(&table::with_headings(&["REVISION", "CHANGE-CAUSE"], rows))
@@ -222,7 +222,7 @@ impl Workload<'_> {
         if self.object.value["spec"]["paused"].as_bool() != Some(true) {
             return Ok(());
         }
-        let name = reference(self.kind, &self.object.name);
+        let name = self.reference();
         Err(CliError::local(format!(
             "can't {what} paused {name} (run 'quorate rollout resume {name}' first)"
         )))
@@ -243,10 +243,7 @@ impl Workload<'_> {
             CliError::local(format!("unable to find specified revision {to} in history"))
         })?;
         if found.template == self.object.value["spec"]["template"] {
-            let name = reference(self.kind, &self.object.name);
-            return print::line(&format!(
-                "{name} skipped rollback (current template already matches)"
-            ));
+            return self.report("skipped rollback (current template already matches)");
         }
         self.patch(PatchType::Json, undo_patch(&self.object, found), "rolled back").await
     }
@@ -267,14 +264,12 @@ impl Workload<'_> {
     }
 
     async fn pause(&self, paused: bool) -> Result<()> {
-        let word = if paused { "paused" } else { "resumed" };
+        let (name, word) = (self.reference(), if paused { "paused" } else { "resumed" });
         if self.kind.kind != "Deployment" {
-            let name = reference(self.kind, &self.object.name);
             let what = if paused { "pausing" } else { "resuming" };
             return Err(CliError::local(format!("{name}: {what} is not supported")));
         }
         if (self.object.value["spec"]["paused"].as_bool() == Some(true)) == paused {
-            let name = reference(self.kind, &self.object.name);
             let state = if paused { "already paused" } else { "not paused" };
             return Err(CliError::local(format!("{name} is {state}")));
         }
@@ -285,7 +280,11 @@ impl Workload<'_> {
         let Object { namespace, name, .. } = &self.object;
         let options = PatchOptions::default();
         self.client.patch(self.kind, namespace, name, patch_type, &patch, &options).await?;
-        print::line(&format!("{} {word}", reference(self.kind, name)))
+        self.report(word)
+    }
+
+    fn report(&self, what: &str) -> Result<()> {
+        print::line(&format!("{} {what}", self.reference()))
     }
 }
 

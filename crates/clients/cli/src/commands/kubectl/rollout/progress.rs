@@ -6,7 +6,6 @@ use serde_json::Value;
 use crate::error::{CliError, Result};
 use crate::json::{int, list, text};
 
-/// How far a rollout is.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
     Waiting(String),
@@ -32,8 +31,7 @@ pub fn progress(object: &Value) -> Result<Progress> {
 }
 
 fn rolls(object: &Value) -> Result<()> {
-    let kind = text(object, "/spec/updateStrategy/type");
-    if kind == "OnDelete" {
+    if text(object, "/spec/updateStrategy/type") == "OnDelete" {
         let text = "rollout status is only available for RollingUpdate strategy type";
         return Err(CliError::local(text));
     }

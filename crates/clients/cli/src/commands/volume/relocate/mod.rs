@@ -82,8 +82,6 @@ async fn execute(client: &Client, namespace: &str, spec: Spec) -> Result<()> {
 async fn ready_pods(client: &Client, namespace: &str, spec: &Spec) -> Result<usize> {
     let options = ListOptions { namespace: namespace.to_owned(), ..ListOptions::default() };
     let pods = Box::pin(client.list_as::<Pod>(&options)).await?;
-    Ok(pods
-        .iter()
-        .filter(|it| pod::is_ready(it) && volume_access::is_placed_user(it, &spec.claims))
-        .count())
+    let users = pods.iter().filter(|it| volume_access::is_placed_user(it, &spec.claims));
+    Ok(users.filter(|it| pod::is_ready(it)).count())
 }
