@@ -3,26 +3,21 @@ use std::collections::HashMap;
 use serde_json::json;
 
 use super::*;
-use crate::fixtures::{as_node, as_pod, node, pod};
+use crate::fixtures::{as_node, as_pod, node, on, outcome, pod, with_nodes};
 
 #[test]
 fn empty_cluster_reports_no_nodes() {
-    let decision =
-        decide(&mut ClusterSnapshot::new(), &Policy::default(), &as_pod(&pod("p", "1", "1Gi")));
-    let Outcome::Unschedulable(why) = decision.outcome else { panic!("there is no node") };
-    assert_eq!(why.to_string(), "no nodes available to schedule pods");
+    let why = outcome(&mut ClusterSnapshot::new(), &as_pod(&pod("p", "1", "1Gi")));
+    assert_eq!(why, "no nodes available to schedule pods");
 }
 
 #[test]
 fn unschedulable_message_matches_kubernetes() {
-    let policy = Policy::default();
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("n1", "1", "1Gi")));
     let mut tainted = node("n2", "8", "8Gi");
     tainted["spec"]["taints"] =
         json!([{"key": "dedicated", "value": "db", "effect": "NoSchedule"}]);
-    snapshot.set_node(&as_node(&tainted));
-    let decision = decide(&mut snapshot, &policy, &as_pod(&pod("p", "2", "1Gi")));
+    let mut snapshot = with_nodes([node("n1", "1", "1Gi"), tainted]);
+    let decision = decide(&mut snapshot, &Policy::default(), &as_pod(&pod("p", "2", "1Gi")));
     let Outcome::Unschedulable(why) = &decision.outcome else { panic!("nothing fits") };
     assert_eq!(
         why.to_string(),
@@ -35,10 +30,7 @@ fn unschedulable_message_matches_kubernetes() {
 #[test]
 fn replicas_are_spread_evenly() {
     let policy = Policy { seed: 7, ..Policy::default() };
-    let mut snapshot = ClusterSnapshot::new();
-    for name in ["n1", "n2", "n3"] {
-        snapshot.set_node(&as_node(&node(name, "16", "64Gi")));
-    }
+    let mut snapshot = with_nodes(["n1", "n2", "n3"].map(|name| node(name, "16", "64Gi")));
     let mut per_node = HashMap::<String, u32>::new();
     for n in 0..12 {
         let mut p = pod(&format!("p{n}"), "100m", "64Mi");
@@ -55,10 +47,7 @@ fn replicas_are_spread_evenly() {
 #[test]
 fn search_stops_at_max_feasible_nodes() {
     let policy = Policy { seed: 7, ..Policy::default() };
-    let mut snapshot = ClusterSnapshot::new();
-    for n in 0..1_000 {
-        snapshot.set_node(&as_node(&node(&format!("n{n}"), "4", "8Gi")));
-    }
+    let mut snapshot = with_nodes((0..1_000).map(|n| node(&format!("n{n}"), "4", "8Gi")));
     let decision = decide(&mut snapshot, &policy, &as_pod(&pod("p", "100m", "64Mi")));
     assert_eq!(decision.trace.examined, policy.max_feasible_nodes);
     assert_eq!(decision.trace.scores.len(), MAX_TRACED_SCORES);
@@ -66,19 +55,14 @@ fn search_stops_at_max_feasible_nodes() {
     assert_eq!(decision.trace.scores.capacity(), MAX_TRACED_SCORES);
     // A pod that fits only one node still finds it.
     snapshot.set_node(&as_node(&node("big", "64", "8Gi")));
-    assert_eq!(
-        decide(&mut snapshot, &policy, &as_pod(&pod("p", "32", "64Mi"))).node(),
-        Some("big")
-    );
+    let large = as_pod(&pod("p", "32", "64Mi"));
+    assert_eq!(decide(&mut snapshot, &policy, &large).node(), Some("big"));
 }
 
 #[test]
 fn search_budget_limits_examined_nodes() {
-    let mut snapshot = ClusterSnapshot::new();
-    for n in 0..400 {
-        let cpu = if n % 10 == 0 { "4" } else { "0" };
-        snapshot.set_node(&as_node(&node(&format!("n{n}"), cpu, "8Gi")));
-    }
+    let cpu = |n: u32| if n.is_multiple_of(10) { "4" } else { "0" };
+    let mut snapshot = with_nodes((0..400).map(|n| node(&format!("n{n}"), cpu(n), "8Gi")));
     let decided = |snapshot: &mut ClusterSnapshot, search_budget| {
         let policy = Policy { search_budget, ..Policy::default() };
         decide(snapshot, &policy, &as_pod(&pod("p", "1", "64Mi"))).trace
@@ -104,9 +88,7 @@ fn node_change_invalidates_cached_rejection() {
         };
         snapshot.set_node(&small(false));
         snapshot.set_node(&as_node(&node("full", "4", "8Gi")));
-        let mut resident = pod("resident", "3", "64Mi");
-        resident["spec"]["nodeName"] = json!("full");
-        let resident = as_pod(&resident);
+        let resident = as_pod(&on("full", pod("resident", "3", "64Mi")));
         snapshot.set_pod(&resident);
         let wanted = as_pod(&pod("p", "2", "64Mi"));
         for _ in 0..2 {

@@ -34,10 +34,8 @@ fn victims(snapshot: &mut ClusterSnapshot, pod: &Value) -> Option<(String, Vec<S
 
 #[test]
 fn evicts_minimal_lowest_priority_victims() {
-    let mut snapshot = cluster(
-        &["n1"],
-        &[on("low", "1", 1, "n1"), on("mid", "1", 5, "n1"), on("big", "2", 3, "n1")],
-    );
+    let pods = [on("low", "1", 1, "n1"), on("mid", "1", 5, "n1"), on("big", "2", 3, "n1")];
+    let mut snapshot = cluster(&["n1"], &pods);
     let one = victims(&mut snapshot, &urgent("1"));
     assert_eq!(one, Some(("n1".into(), vec!["low".into()])));
     let three = victims(&mut snapshot, &urgent("3"));
@@ -46,10 +44,8 @@ fn evicts_minimal_lowest_priority_victims() {
 
 #[test]
 fn prefers_node_with_lowest_priority_victims() {
-    let mut snapshot = cluster(
-        &["n1", "n2", "n3"],
-        &[on("a", "4", 5, "n1"), on("b", "4", 2, "n2"), on("c", "4", 200, "n3")],
-    );
+    let pods = [on("a", "4", 5, "n1"), on("b", "4", 2, "n2"), on("c", "4", 200, "n3")];
+    let mut snapshot = cluster(&["n1", "n2", "n3"], &pods);
     assert_eq!(victims(&mut snapshot, &urgent("1")), Some(("n2".into(), vec!["b".into()])));
 }
 
@@ -117,25 +113,19 @@ fn nomination_reserves_freed_capacity() {
 
 #[test]
 fn preempts_to_satisfy_anti_affinity() {
+    let avoiding = |app: &str| {
+        let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": app}}});
+        json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
+    };
     let mut shy = on("shy", "1", 1, "n1");
-    shy["spec"]["affinity"]["podAntiAffinity"] = json!({
-        "requiredDuringSchedulingIgnoredDuringExecution": [{
-            "topologyKey": "kubernetes.io/hostname",
-            "labelSelector": {"matchLabels": {"app": "urgent"}},
-        }],
-    });
+    shy["spec"]["affinity"] = avoiding("urgent");
     let mut snapshot = cluster(&["n1"], &[shy, on("calm", "1", 1, "n1")]);
     let mut p = urgent("1");
     p["metadata"]["labels"] = json!({"app": "urgent"});
     assert_eq!(victims(&mut snapshot, &p), Some(("n1".into(), vec!["shy".into()])));
     // The preemptor's own anti-affinity selects victims too.
     let mut p = urgent("1");
-    p["spec"]["affinity"]["podAntiAffinity"] = json!({
-        "requiredDuringSchedulingIgnoredDuringExecution": [{
-            "topologyKey": "kubernetes.io/hostname",
-            "labelSelector": {"matchLabels": {"app": "calm"}},
-        }],
-    });
+    p["spec"]["affinity"] = avoiding("calm");
     assert_eq!(victims(&mut snapshot, &p), Some(("n1".into(), vec!["calm".into()])));
 }
 

@@ -1,4 +1,4 @@
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::fixtures::{as_pod, pod};
@@ -59,8 +59,11 @@ fn named(name: &str) -> Arc<Pod> {
     Arc::new(as_pod(&pod(name, "1", "1Gi")))
 }
 
-fn popped(queue: &mut Queue) -> Option<String> {
-    queue.pop().map(|(key, _)| key.name)
+/// A pod that is like `named(name)`, but has this field in its spec.
+fn with(name: &str, field: &str, value: Value) -> Arc<Pod> {
+    let mut object = pod(name, "1", "1Gi");
+    object["spec"][field] = value;
+    Arc::new(as_pod(&object))
 }
 
 #[test]
@@ -68,10 +71,8 @@ fn orders_by_priority_then_fifo() {
     let mut queue = queue();
     queue.upsert(named("a"), 1);
     queue.upsert(named("b"), 2);
-    let mut urgent = pod("urgent", "1", "1Gi");
-    urgent["spec"]["priority"] = json!(100);
-    queue.upsert(Arc::new(as_pod(&urgent)), 3);
-    let order: Vec<_> = std::iter::from_fn(|| popped(&mut queue)).collect();
+    queue.upsert(with("urgent", "priority", json!(100)), 3);
+    let order: Vec<_> = std::iter::from_fn(|| queue.pop().map(|(key, _)| key.name)).collect();
     assert_eq!(order, ["urgent", "a", "b"]);
 }
 
@@ -112,18 +113,14 @@ fn unschedulable_pod_waits_for_cluster_change() {
 fn changed_requirements_requeue_immediately() {
     let (mut queue, key, now) = attempting();
     queue.unschedulable(&key, now);
-    let mut tolerant = pod("a", "1", "1Gi");
-    tolerant["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
-    queue.upsert(Arc::new(as_pod(&tolerant)), 2);
+    queue.upsert(with("a", "tolerations", json!([{"operator": "Exists"}])), 2);
     assert!(queue.has_active());
 }
 
 #[test]
 fn pod_change_during_attempt_triggers_retry() {
     let (mut queue, key, now) = attempting();
-    let mut tolerant = pod("a", "1", "1Gi");
-    tolerant["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
-    queue.upsert(Arc::new(as_pod(&tolerant)), 2);
+    queue.upsert(with("a", "tolerations", json!([{"operator": "Exists"}])), 2);
     assert!(!queue.has_active(), "one attempt at a time");
     queue.unschedulable(&key, now);
     assert_eq!(queue.pop().map(|(_, waiting)| waiting.revision), Some(2));
@@ -209,8 +206,6 @@ fn failed_and_higher_priority_pods_take_precedence() {
     assert!(!queue.comes_before(&same) && !queue.comes_before(&other));
     queue.remove(&key);
     assert!(queue.refused.is_empty() && queue.is_empty());
-    let mut urgent = pod("urgent", "1", "1Gi");
-    urgent["spec"]["priority"] = json!(100);
-    queue.upsert(Arc::new(as_pod(&urgent)), 3);
+    queue.upsert(with("urgent", "priority", json!(100)), 3);
     assert!(queue.comes_before(&same));
 }

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::*;
-use crate::fixtures::{as_pod, pod};
+use crate::fixtures::{as_pod, owned_by, pod};
 
 fn labels(list: &[(&str, &str)]) -> BTreeMap<String, String> {
     list.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
@@ -45,14 +45,7 @@ fn affinity_term_defaults_to_own_namespace() {
 
 #[test]
 fn replicas_of_one_owner_share_requirements() {
-    let owned = |name: &str, owner: &str| {
-        let mut p = pod(name, "1", "1Gi");
-        p["metadata"]["ownerReferences"] = json!([{
-            "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": owner,
-            "controller": true,
-        }]);
-        PodRequirements::of(&as_pod(&p))
-    };
+    let owned = |name, owner| PodRequirements::of(&as_pod(&owned_by(owner, pod(name, "1", "1Gi"))));
     assert_eq!(owned("a", "r1"), owned("b", "r1"));
     assert_ne!(owned("a", "r1"), owned("b", "r2"));
 }

@@ -2,7 +2,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::*;
-use crate::fixtures::{as_node, as_pod, cluster, node, pod};
+use crate::fixtures::{as_node, as_pod, cluster, node, of_app, on, owned_by, pod, with_nodes};
 use crate::snapshot::{ClusterSnapshot, FilterCache};
 
 /// Scores the named nodes against each other.
@@ -21,12 +21,8 @@ fn scored<const N: usize>(
 #[test]
 fn replica_spread_outweighs_resource_usage() {
     let mut snapshot = cluster(&["busy", "used"], &[]);
-    let owned = |name: &str, on: &str, owner: &str| {
-        let mut p = pod(name, "1900m", "1900Mi");
-        p["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": owner, "controller": true}]);
-        p["spec"]["nodeName"] = json!(on);
-        as_pod(&p)
-    };
+    let owned =
+        |name, node, owner| as_pod(&on(node, owned_by(owner, pod(name, "1900m", "1900Mi"))));
     snapshot.set_pod(&owned("a", "busy", "other"));
     snapshot.set_pod(&owned("b", "busy", "other"));
     snapshot.set_pod(&owned("c", "used", "mine"));
@@ -38,9 +34,7 @@ fn replica_spread_outweighs_resource_usage() {
 
 #[test]
 fn least_allocated_prefers_emptier_node() {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("small", "2", "2Gi")));
-    snapshot.set_node(&as_node(&node("large", "8", "8Gi")));
+    let mut snapshot = with_nodes([node("small", "2", "2Gi"), node("large", "8", "8Gi")]);
     let p = as_pod(&pod("p", "1", "1Gi"));
     let [small, large] = scored(&mut snapshot, &p, ["small", "large"]);
     assert_eq!(small.least_allocated, 50);
@@ -49,9 +43,7 @@ fn least_allocated_prefers_emptier_node() {
 
 #[test]
 fn balance_prefers_even_cpu_and_memory() {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("even", "4", "4Gi")));
-    snapshot.set_node(&as_node(&node("skewed", "4", "64Gi")));
+    let mut snapshot = with_nodes([node("even", "4", "4Gi"), node("skewed", "4", "64Gi")]);
     let p = as_pod(&pod("p", "2", "2Gi"));
     let [even, skewed] = scored(&mut snapshot, &p, ["even", "skewed"]);
     assert_eq!(even.balance, 100);
@@ -64,9 +56,7 @@ fn pods_without_requests_attract_no_others() {
     for (name, pods) in [("few", 10), ("many", 30)] {
         snapshot.set_node(&as_node(&node(name, "2", "24Gi")));
         for number in 0..pods {
-            let mut placed = pod(&format!("{name}{number}"), "0", "0");
-            placed["spec"]["nodeName"] = json!(name);
-            snapshot.set_pod(&as_pod(&placed));
+            snapshot.set_pod(&as_pod(&on(name, pod(&format!("{name}{number}"), "0", "0"))));
         }
     }
     for cpu in ["0", "100m"] {
@@ -80,9 +70,7 @@ fn scores_soft_taints_and_node_affinity() {
     let mut tainted = node("tainted", "4", "4Gi");
     tainted["spec"]["taints"] = json!([{"key": "slow", "effect": "PreferNoSchedule"}]);
     tainted["metadata"]["labels"] = json!({"disk": "ssd"});
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&tainted));
-    snapshot.set_node(&as_node(&node("plain", "4", "4Gi")));
+    let mut snapshot = with_nodes([tainted, node("plain", "4", "4Gi")]);
     let mut p = pod("p", "0", "0");
     p["spec"]["affinity"]["nodeAffinity"] = json!({
         "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 10, "preference": {
@@ -96,24 +84,17 @@ fn scores_soft_taints_and_node_affinity() {
 
 #[test]
 fn pod_affinity_score_is_symmetric() {
-    let mut snapshot = cluster(&["near", "far", "none"], &[]);
     let term = |app: &str| {
         json!({"weight": 50, "podAffinityTerm": {
             "topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": app}},
         }})
     };
-    let mut cache = pod("cache", "0", "0");
-    cache["metadata"]["labels"] = json!({"app": "cache"});
-    cache["spec"]["nodeName"] = json!("near");
-    let mut shy = pod("shy", "0", "0");
-    shy["metadata"]["labels"] = json!({"app": "shy"});
-    shy["spec"]["nodeName"] = json!("far");
+    let cache = on("near", of_app("cache", "cache"));
+    let mut shy = on("far", of_app("shy", "shy"));
     shy["spec"]["affinity"]["podAntiAffinity"] =
         json!({"preferredDuringSchedulingIgnoredDuringExecution": [term("web")]});
-    snapshot.set_pod(&as_pod(&cache));
-    snapshot.set_pod(&as_pod(&shy));
-    let mut web = pod("web", "0", "0");
-    web["metadata"]["labels"] = json!({"app": "web"});
+    let mut snapshot = cluster(&["near", "far", "none"], &[cache, shy]);
+    let mut web = of_app("web", "web");
     web["spec"]["affinity"]["podAffinity"] =
         json!({"preferredDuringSchedulingIgnoredDuringExecution": [term("cache")]});
     let [near, far, none] = scored(&mut snapshot, &as_pod(&web), ["near", "far", "none"]);
@@ -132,12 +113,8 @@ fn scores_image_locality_and_topology_spread() {
         }
         snapshot.set_node(&as_node(&object));
     }
-    let mut there = pod("there", "0", "0");
-    there["metadata"]["labels"] = json!({"app": "web"});
-    there["spec"]["nodeName"] = json!("a2");
-    snapshot.set_pod(&as_pod(&there));
-    let mut p = pod("p", "0", "0");
-    p["metadata"]["labels"] = json!({"app": "web"});
+    snapshot.set_pod(&as_pod(&on("a2", of_app("there", "web"))));
+    let mut p = of_app("p", "web");
     p["spec"]["topologySpreadConstraints"] = json!([{
         "maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway",
         "labelSelector": {"matchLabels": {"app": "web"}},
@@ -178,10 +155,7 @@ fn parses_weights_by_score_name() {
 
 #[test]
 fn most_allocated_weight_packs_nodes() {
-    let mut snapshot = cluster(&["n1", "n2"], &[]);
-    let mut there = pod("there", "1", "1Gi");
-    there["spec"]["nodeName"] = json!("n2");
-    snapshot.set_pod(&as_pod(&there));
+    let mut snapshot = cluster(&["n1", "n2"], &[on("n2", pod("there", "1", "1Gi"))]);
     let weights = "LeastAllocated=0,MostAllocated=1".parse().expect("weights");
     for (weights, chosen) in [(Weights::default(), "n1"), (weights, "n2")] {
         let policy = crate::Policy { weights, ..crate::Policy::default() };
@@ -201,11 +175,8 @@ fn soft_spread_ignores_excluded_nodes() {
         }
         snapshot.set_node(&as_node(&host));
     }
-    for (name, on) in [("p1", "tainted"), ("p2", "tainted"), ("p3", "b")] {
-        let mut placed = pod(name, "0", "0");
-        placed["metadata"]["labels"] = json!({"app": "web"});
-        placed["spec"]["nodeName"] = json!(on);
-        snapshot.set_pod(&as_pod(&placed));
+    for (name, node) in [("p1", "tainted"), ("p2", "tainted"), ("p3", "b")] {
+        snapshot.set_pod(&as_pod(&on(node, of_app(name, "web"))));
     }
     for (policy, prefers_a) in [("Honor", true), ("Ignore", false)] {
         let mut p = pod("p", "0", "0");
@@ -226,12 +197,7 @@ fn replicas_spread_over_zones() {
         value["status"]["conditions"][0]["status"] = json!(ready);
         as_node(&value)
     };
-    let replica = |name: &str, on: &str| {
-        let mut p = pod(name, "0", "0");
-        p["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "r", "controller": true}]);
-        p["spec"]["nodeName"] = json!(on);
-        as_pod(&p)
-    };
+    let replica = |name: &str, node: &str| as_pod(&on(node, owned_by("r", pod(name, "0", "0"))));
     let spread = |snapshot: &mut ClusterSnapshot| {
         scored(snapshot, &replica("new", ""), ["a", "b"]).map(|points| points.spread)
     };

@@ -54,15 +54,8 @@ impl fmt::Debug for ApiAccess {
 
 /// Publishes the CA certificate in every namespace. Keys are namespaces.
 pub struct RootCa {
-    context: Arc<Context>,
-    access: ApiAccess,
-}
-
-impl RootCa {
-    #[must_use]
-    pub fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
-        Self { context, access: access.clone() }
-    }
+    pub context: Arc<Context>,
+    pub access: ApiAccess,
 }
 
 #[async_trait]
@@ -100,16 +93,11 @@ impl Controller for RootCa {
 
 /// Maintains the `kubernetes` Service and its Endpoints. The only key is that Service.
 pub struct ApiService {
-    context: Arc<Context>,
-    access: ApiAccess,
+    pub context: Arc<Context>,
+    pub access: ApiAccess,
 }
 
 impl ApiService {
-    #[must_use]
-    pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
-        Self { context, access }
-    }
-
     async fn service(&self) -> Result<(), ControllerError> {
         if self.context.get::<Service>(NAMESPACE, SERVICE).is_some() {
             return Ok(());

@@ -1,5 +1,4 @@
 use quorate_objects::kinds;
-use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
 use super::subsets;
@@ -44,24 +43,13 @@ async fn publishes_root_ca_and_kubernetes_service() {
     assert!(data["client-ca-file"] == "PEM" && proxy.starts_with("-----BEGIN CERTIFICATE"));
     let service = || cluster.get(&kinds::SERVICE, "kubernetes").unwrap_or_default();
     cluster.until("the service", |_| service()["spec"]["clusterIP"] == "10.208.0.1").await;
-    // A deleted ConfigMap is recreated, and a new namespace gets one.
-    let now = DeleteOptions::default();
-    cluster.registry.delete(&kinds::CONFIG_MAP, "default", "kube-root-ca.crt", &now).await.unwrap();
-    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "late"}});
-    cluster.create(namespace).await;
-    cluster.until("certificates", |_| ["default", "late"].into_iter().all(has_ca)).await;
-    leader.stop().await.unwrap();
-}
-
-#[tokio::test]
-async fn restores_modified_root_ca() {
-    let (cluster, leader) = start().await;
+    // A modified or deleted ConfigMap is restored, and a new namespace gets one.
     let (kind, name) = (&kinds::CONFIG_MAP, "kube-root-ca.crt");
-    let intact = |c: &Cluster| c.get(kind, name).is_some_and(|map| map["data"]["ca.crt"] == "PEM");
-    cluster.until("it is published", intact).await;
     cluster.change(kind, name, |map| map["data"]["ca.crt"] = json!("")).await;
-    cluster.settle().await;
-    cluster.until("it is restored", intact).await;
+    cluster.until("it is restored", |_| has_ca("default")).await;
+    cluster.remove(kind, name).await;
+    cluster.add(&kinds::NAMESPACE, "late", json!({})).await;
+    cluster.until("certificates", |_| ["default", "late"].into_iter().all(has_ca)).await;
     leader.stop().await.unwrap();
 }
 

@@ -36,7 +36,7 @@ impl Controller for ApiAvailability {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(service) = self.context.get::<APIService>("", &key.name) else {
+        let Some(service) = self.context.find::<APIService>(key) else {
             return Ok(Requeue::Done);
         };
         let aggregator = self.context.registry().aggregator();

@@ -7,11 +7,8 @@ use crate::fake::Cluster;
 /// Reconciles twice, each time as a new leader.
 async fn reconciled(cluster: &Cluster) -> Arc<ClusterConfig> {
     for _ in 0..2 {
-        cluster.settle().await;
-        let controller = ClusterConfigs::new(cluster.context());
-        controller.reconcile(&controller.all_keys()[0]).await.unwrap();
+        cluster.resync(&ClusterConfigs::new(cluster.context())).await;
     }
-    cluster.settle().await;
     cluster.context().get("", NAME).unwrap()
 }
 
@@ -27,11 +24,8 @@ async fn set_encryption(cluster: &Cluster, value: &str) -> Arc<ClusterConfig> {
     let (namespace, name) = (SETTINGS_NAMESPACE, SETTINGS_NAME);
     let _ = cluster.registry.delete(&kinds::CONFIG_MAP, namespace, name, &Default::default()).await;
     let (metadata, data) = (meta(namespace, name), json!({"encryption": value}));
-    cluster
-        .create(
-            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}),
-        )
-        .await;
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
+    cluster.create(map).await;
     reconciled(cluster).await
 }
 
@@ -70,10 +64,8 @@ async fn deleting_the_object_keeps_the_acme_settings() {
     let spec = json!({"acme": {"directory": "https://a.test", "termsAccepted": true}});
     let before = set_spec(&cluster, spec).await;
     let controller = ClusterConfigs::new(cluster.context());
-    let key = controller.all_keys().remove(0);
-    controller.reconcile(&key).await.unwrap();
-    cluster.registry.delete(&cluster_config::KIND, "", NAME, &Default::default()).await.unwrap();
-    cluster.settle().await;
-    controller.reconcile(&key).await.unwrap();
+    cluster.resync(&controller).await;
+    cluster.remove(&cluster_config::KIND, NAME).await;
+    cluster.resync(&controller).await;
     assert_eq!(reconciled(&cluster).await.spec, before.spec);
 }

@@ -13,6 +13,7 @@ use quorate_objects::time;
 use quorate_registry::{DeleteOptions, ObjectEvent, WriteOptions};
 
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
+use crate::storage::release;
 
 /// How often a terminating CRD is checked while its custom resources wait for finalizers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,12 +62,8 @@ impl CustomResources {
             return Ok(Requeue::After(POLL_INTERVAL));
         }
         let options = WriteOptions::fenced(self.context.term());
-        let forget = |definition: &mut CustomResourceDefinition| {
-            let Some(finalizers) = &mut definition.metadata.finalizers else { return false };
-            let before = finalizers.len();
-            finalizers.retain(|finalizer| finalizer != CLEANUP_FINALIZER);
-            finalizers.len() != before
-        };
+        let forget =
+            |it: &mut CustomResourceDefinition| release(&mut it.metadata, CLEANUP_FINALIZER);
         let (registry, kind) = (self.context.registry(), &CUSTOM_RESOURCE_DEFINITION);
         let done = registry.modify::<CustomResourceDefinition>(kind, "", name, &options, forget);
         match done.await {
@@ -103,7 +100,7 @@ impl Controller for CustomResources {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(definition) = self.context.get::<CustomResourceDefinition>("", &key.name) else {
+        let Some(definition) = self.context.find::<CustomResourceDefinition>(key) else {
             return Ok(Requeue::Done);
         };
         if definition.metadata.deletion_timestamp.is_none() {

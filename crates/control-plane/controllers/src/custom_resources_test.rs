@@ -20,16 +20,8 @@ fn definition(group: &str, plural: &str, kind: &str) -> Value {
     })
 }
 
-fn condition(cluster: &Cluster, name: &str, type_: &str) -> Option<(String, String)> {
-    let found = cluster.registry.cache().get(&CUSTOM_RESOURCE_DEFINITION, "", name)?;
-    let typed = found.typed::<CustomResourceDefinition>().unwrap();
-    let conditions = typed.status.as_ref()?.conditions.clone()?;
-    let found = conditions.into_iter().find(|condition| condition.type_ == type_)?;
-    Some((found.status, found.message.unwrap_or_default()))
-}
-
 fn is(cluster: &Cluster, name: &str, type_: &str, status: &str) -> bool {
-    condition(cluster, name, type_).is_some_and(|(found, _)| found == status)
+    cluster.condition(&CUSTOM_RESOURCE_DEFINITION, name, type_)["status"] == status
 }
 
 #[tokio::test]
@@ -42,23 +34,22 @@ async fn conflicting_crd_waits_until_name_is_freed() {
     cluster.until("established", |c| is(c, first, "Established", "True")).await;
     cluster.create(definition(group, "crates", "Box")).await;
     cluster.until("refused", |c| is(c, second, "NamesAccepted", "False")).await;
-    let (_, message) = condition(&cluster, second, "NamesAccepted").unwrap();
-    assert_eq!(message, "\"Box\" is already in use");
+    let names = cluster.condition(&CUSTOM_RESOURCE_DEFINITION, second, "NamesAccepted");
+    assert_eq!(names["message"], "\"Box\" is already in use");
     assert!(is(&cluster, second, "Established", "False"));
 
     // Deleting the CRD deletes its custom resources, and then frees its names.
     let kind = Kind::by_gvk("names.example.com/v1", "Box").unwrap();
     cluster.add(kind, "a", json!({"metadata": {"finalizers": ["example.com/wait"]}})).await;
-    let delete = DeleteOptions::default();
-    cluster.registry.delete(&CUSTOM_RESOURCE_DEFINITION, "", first, &delete).await.unwrap();
+    cluster.remove(&CUSTOM_RESOURCE_DEFINITION, first).await;
+    let is_deleting = |a: Value| a["metadata"]["deletionTimestamp"].is_string();
     cluster
-        .until("the object is being deleted", |c| {
-            c.get(kind, "a").is_some_and(|a| a["metadata"]["deletionTimestamp"].is_string())
-        })
+        .until("the object is being deleted", |c| c.get(kind, "a").is_some_and(is_deleting))
         .await;
-    assert!(condition(&cluster, first, "Established").is_some(), "it waits for its object");
+    let exists = |c: &Cluster| c.get(&CUSTOM_RESOURCE_DEFINITION, first).is_some();
+    assert!(exists(&cluster), "it waits for its object");
     cluster.change(kind, "a", |value| value["metadata"]["finalizers"] = json!([])).await;
-    cluster.until("the definition is gone", |c| condition(c, first, "Established").is_none()).await;
+    cluster.until("the definition is gone", |c| !exists(c)).await;
     cluster.until("accepted now", |c| is(c, second, "Established", "True")).await;
     leader.stop().await.unwrap();
 }

@@ -213,8 +213,9 @@ impl Controller for DisruptionBudgets {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let found = self.context.get::<PodDisruptionBudget>(&key.namespace, &key.name);
-        let Some(budget) = found else { return Ok(Requeue::Done) };
+        let Some(budget) = self.context.find::<PodDisruptionBudget>(key) else {
+            return Ok(Requeue::Done);
+        };
         // A PDB without a selector matches no pods.
         let selector = selector_of(&budget).unwrap_or_else(Selector::nothing);
         let all = self.context.registry().cache().list(&kinds::POD, Some(&key.namespace));

@@ -9,15 +9,16 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use parking_lot::Mutex;
 use quorate_objects::{Kind, kinds, pod, storage};
 use quorate_registry::{
-    Consistency, DeleteOptions, ListOptions, Object, Propagation, Registry, RegistryOptions, Write,
-    WriteOptions,
+    Consistency, DeleteOptions, ListOptions, Object, Propagation, Registry, RegistryOptions,
+    Subresource, Write, WriteOptions,
 };
 use quorate_store::{MemoryStore, Store as _};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::api_access::{ApiAccess, SecretToken};
-use crate::framework::Context;
+use crate::framework::{Context, Controller};
 use crate::{ControllerManager, LeaderOptions};
 
 /// Timeout for waiting on a condition in a test.
@@ -163,8 +164,19 @@ impl Cluster {
         object
     }
 
+    /// Deletes an object, and waits until the cache shows it.
     pub async fn delete(&self, kind: &'static Kind, name: &str, options: DeleteOptions) {
         self.registry.delete(kind, "default", name, &options).await.unwrap();
+        self.settle().await;
+    }
+
+    pub async fn remove(&self, kind: &'static Kind, name: &str) {
+        self.delete(kind, name, DeleteOptions::default()).await;
+    }
+
+    pub async fn force_delete(&self, kind: &'static Kind, name: &str) {
+        self.delete(kind, name, DeleteOptions { grace_seconds: Some(0), ..Default::default() })
+            .await;
     }
 
     /// Creates the [`manifest`].
@@ -186,26 +198,59 @@ impl Cluster {
         self.registry.cache().get(kind, "default", name).map(|object| object.value())
     }
 
-    /// Updates an object in the `default` namespace, retrying on conflicts.
+    /// Null if the object does not exist.
+    pub fn status(&self, kind: &'static Kind, name: &str) -> Value {
+        self.get(kind, name).unwrap_or_default()["status"].take()
+    }
+
+    /// Null if the object does not exist, or has no such condition.
+    pub fn condition(&self, kind: &'static Kind, name: &str, type_: &str) -> Value {
+        let status = self.status(kind, name);
+        let mut all = status["conditions"].as_array().into_iter().flatten();
+        all.find(|one| one["type"] == type_).cloned().unwrap_or_default()
+    }
+
+    /// Updates an object in the `default` namespace, and waits until the cache shows it.
     pub async fn change(&self, kind: &'static Kind, name: &str, change: impl Fn(&mut Value)) {
+        Box::pin(self.update(kind, name, Subresource::Main, change)).await;
+    }
+
+    /// [`Cluster::change`] for one field of the status.
+    pub async fn set_status(&self, kind: &'static Kind, name: &str, field: &str, value: Value) {
+        let change = |object: &mut Value| object["status"][field] = value.clone();
+        Box::pin(self.update(kind, name, Subresource::Status, change)).await;
+    }
+
+    async fn update(
+        &self,
+        kind: &'static Kind,
+        name: &str,
+        part: Subresource,
+        change: impl Fn(&mut Value),
+    ) {
         loop {
-            let consistency = Consistency::Linearizable;
-            let object = self.registry.get(kind, "default", name, consistency).await.unwrap();
-            let mut value = object.value();
+            let object = self.registry.get(kind, "default", name, Consistency::Linearizable).await;
+            let (mut value, options) = (object.unwrap().value(), WriteOptions::default());
             change(&mut value);
-            match self.registry.update(value, &WriteOptions::default()).await {
-                Ok(_) => return,
-                Err(error) if error.is_conflict() => {}
-                Err(error) => panic!("{error}"),
+            match self.registry.replace(value, part, &options).await {
+                Ok(_) => return self.settle().await,
+                Err(error) => assert!(error.is_conflict(), "{error}"),
             }
         }
     }
 
+    /// Reconciles all keys of a controller once, each with a current cache.
+    pub async fn resync(&self, controller: &dyn Controller) {
+        self.settle().await;
+        for key in controller.all_keys() {
+            controller.reconcile(&key).await.unwrap();
+            self.settle().await;
+        }
+    }
+
     pub async fn scale(&self, deployment: &str, replicas: i64) {
-        self.change(&kinds::DEPLOYMENT, deployment, |value| {
-            value["spec"]["replicas"] = json!(replicas);
-        })
-        .await;
+        let scale = |value: &mut Value| value["spec"]["replicas"] = json!(replicas);
+        self.change(&kinds::DEPLOYMENT, deployment, scale).await;
     }
 
     pub async fn set_image(&self, kind: &'static Kind, name: &str, image: &str) {
@@ -213,15 +258,6 @@ impl Cluster {
             value["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
         })
         .await;
-    }
-
-    /// Sets a pod's phase to Succeeded.
-    pub async fn succeed(&self, name: &str) {
-        let object = self.registry.cache().get(&kinds::POD, "default", name).unwrap();
-        let mut status = object.value()["status"].clone();
-        status["phase"] = json!("Succeeded");
-        let write = pod_status(&object, &status);
-        assert!(self.registry.write_batch(vec![write], None).await.iter().all(Result::is_ok));
     }
 
     /// Pods that are neither terminated nor terminating.
@@ -309,7 +345,6 @@ pub async fn agent_step(registry: &Registry, node: &str, broken: &HashSet<String
     let mut writes = Vec::new();
     for object in registry.cache().pods_on(node) {
         let pod = object.typed::<Pod>().unwrap();
-        let image = pod.spec.as_ref().and_then(|s| s.containers[0].image.clone());
         if pod::is_deleting(&pod) {
             let uid = Some(object.uid().to_owned());
             let options = DeleteOptions { uid, grace_seconds: Some(0), ..Default::default() };
@@ -324,7 +359,7 @@ pub async fn agent_step(registry: &Registry, node: &str, broken: &HashSet<String
                 "ready": false, "restartCount": 0, "state": state}]);
             writes.push(pod_status(&object, &status));
         } else if pod::phase(&pod) == "Pending" {
-            let ready = !broken.contains(&image.unwrap_or_default());
+            let ready = !broken.contains(image(&pod));
             let mut pod = Pod::clone(&pod);
             pod::set_condition(&mut pod, "Ready", if ready { "True" } else { "False" }, None, None);
             let mut status = serde_json::to_value(pod.status).unwrap();
@@ -351,8 +386,22 @@ fn pod_status(pod: &Object, status: &Value) -> Write {
 
 /// The exit code of a pod with an image such as `exits:3`. Other pods run forever.
 fn ends(pod: &Pod) -> Option<i32> {
-    let image = pod.spec.as_ref()?.containers.first()?.image.as_deref()?;
-    image.strip_prefix("exits:")?.parse().ok()
+    image(pod).strip_prefix("exits:")?.parse().ok()
+}
+
+/// The image of the first container.
+pub fn image(pod: &Pod) -> &str {
+    pod.spec.as_ref().and_then(|spec| spec.containers[0].image.as_deref()).unwrap_or_default()
+}
+
+pub fn typed<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+/// `object` with the fields of `more`.
+pub fn merged(mut object: Value, more: &Value) -> Value {
+    object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    object
 }
 
 /// An object with these `fields`, in the namespace `default` if its kind has namespaces.
@@ -383,6 +432,10 @@ pub fn deployment(name: &str, replicas: i64, image: &str) -> Value {
     manifest(&kinds::DEPLOYMENT, name, json!({"spec": spec}))
 }
 
+pub fn replica_set(name: &str, replicas: i64) -> Value {
+    manifest(&kinds::REPLICA_SET, name, deployment(name, replicas, "a"))
+}
+
 /// A template of pods that are labelled `app=NAME`.
 pub fn template(name: &str, image: &str) -> Value {
     json!({
@@ -411,9 +464,5 @@ pub fn daemon_set(name: &str, image: &str) -> Value {
 pub fn job(name: &str, image: &str, spec: &Value) -> Value {
     let mut template = template(name, image);
     template["spec"]["restartPolicy"] = json!("Never");
-    let mut value = manifest(&kinds::JOB, name, json!({"spec": {"template": template}}));
-    for (field, content) in spec.as_object().unwrap() {
-        value["spec"][field] = content.clone();
-    }
-    value
+    manifest(&kinds::JOB, name, json!({"spec": merged(json!({"template": template}), spec)}))
 }

@@ -37,7 +37,7 @@ impl Controller for FlowSchemas {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(schema) = self.context.get::<FlowSchema>("", &key.name) else {
+        let Some(schema) = self.context.find::<FlowSchema>(key) else {
             return Ok(Requeue::Done);
         };
         let level = &schema.spec.priority_level_configuration.name;

@@ -29,9 +29,7 @@ async fn only_hosts_with_a_certificate_are_redirected() {
     let context = cluster.context();
     let controller = HttpsRedirects { context: Arc::clone(&context) };
     let reconcile = async || {
-        context.caught_up().await.unwrap();
-        controller.reconcile(&controller.all_keys()[0]).await.unwrap();
-        context.caught_up().await.unwrap();
+        cluster.resync(&controller).await;
         ConfigMap::clone(&context.get::<ConfigMap>(ADDON, CONFIG_MAP).unwrap())
     };
     let mut map = reconcile().await;

@@ -8,7 +8,7 @@
 //!
 //! `QUORATE_SEED` and `QUORATE_CASES` choose the seeds; a failure prints its seed.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -215,8 +215,7 @@ impl Simulation {
                 }
             }
             Change::Delete(propagation) => {
-                let options = DeleteOptions { propagation, ..DeleteOptions::default() };
-                self.cluster.delete(scenario.kind, "web", options).await;
+                self.cluster.delete_with(scenario.kind, "web", propagation).await
             }
             Change::AddNode(name) => self.add_node(name).await,
         }
@@ -299,13 +298,15 @@ fn active(pods: &BTreeMap<String, Arc<Pod>>) -> impl Iterator<Item = &Arc<Pod>> 
     pods.values().filter(|object| pod::is_active(object))
 }
 
-fn images(cluster: &Cluster) -> HashMap<String, usize> {
-    let mut images = HashMap::new();
-    for object in cluster.active() {
-        let image = object.spec.as_ref().unwrap().containers[0].image.clone().unwrap();
-        *images.entry(image).or_default() += 1;
-    }
-    images
+/// Whether there are `count` active pods, all of them ready and of this image.
+fn runs(cluster: &Cluster, count: usize, image: &str) -> bool {
+    let pods = cluster.active();
+    pods.len() == count && pods.iter().all(|one| pod::is_ready(one) && fake::image(one) == image)
+}
+
+fn at_most_three_at_work(pods: &BTreeMap<String, Arc<Pod>>) {
+    let count = active(pods).count();
+    assert!(count <= 3, "{count} pods at work, never more than 3");
 }
 
 #[test]
@@ -329,8 +330,7 @@ fn deployment_converges_within_max_surge() {
             assert!(count <= 7, "{count} pods; never more than 6 + 1 were allowed");
         },
         done: |cluster, _| {
-            cluster.ready() == 3
-                && images(cluster) == HashMap::from([("a".to_owned(), 3)])
+            runs(cluster, 3, "a")
                 && cluster.list(&kinds::POD).len() == 3
                 && cluster.list(&kinds::REPLICA_SET).len() == 2
         },
@@ -358,9 +358,8 @@ fn stateful_set_converges_with_stable_names() {
             }
         },
         done: |cluster, _| {
-            let status = cluster.get(&kinds::STATEFUL_SET, "web").unwrap()["status"].clone();
-            cluster.ready() == 4
-                && images(cluster) == HashMap::from([("c".to_owned(), 4)])
+            let status = cluster.status(&kinds::STATEFUL_SET, "web");
+            runs(cluster, 4, "c")
                 && cluster.list(&kinds::PERSISTENT_VOLUME_CLAIM).len() == 4
                 && status["currentRevision"] == status["updateRevision"]
         },
@@ -390,10 +389,9 @@ fn stateful_set_converges_with_pvc_deletion() {
         done: |cluster, _| {
             let set = cluster.get(&kinds::STATEFUL_SET, "web").unwrap();
             let stays = |claim: &Value| {
-                let owners = claim["metadata"]["ownerReferences"].as_array();
-                let owners =
-                    owners.map(|all| all.iter().map(|one| &one["uid"]).collect::<Vec<_>>());
-                owners == Some(vec![&set["metadata"]["uid"]])
+                let owners = &claim["metadata"]["ownerReferences"];
+                owners[0]["uid"] == set["metadata"]["uid"]
+                    && owners[1].is_null()
                     && claim["metadata"]["deletionTimestamp"].is_null()
             };
             let claims = cluster.list(&kinds::PERSISTENT_VOLUME_CLAIM);
@@ -422,11 +420,7 @@ fn daemon_set_keeps_one_pod_per_node() {
                 assert!(nodes.insert(node), "two pods on {node}");
             }
         },
-        done: |cluster, _| {
-            cluster.ready() == 4
-                && images(cluster) == HashMap::from([("c".to_owned(), 4)])
-                && cluster.list(&kinds::POD).len() == 4
-        },
+        done: |cluster, _| runs(cluster, 4, "c") && cluster.list(&kinds::POD).len() == 4,
     });
 }
 
@@ -435,9 +429,7 @@ fn job_status(cluster: &Cluster, field: &str) -> Value {
 }
 
 fn is_complete(cluster: &Cluster) -> bool {
-    let conditions = job_status(cluster, "conditions");
-    let mut all = conditions.as_array().into_iter().flatten();
-    all.any(|one| one["type"] == "Complete" && one["status"] == "True")
+    cluster.condition(&kinds::JOB, "web", "Complete")["status"] == "True"
 }
 
 /// Each success is counted exactly once, wherever the leader fails, and completions are not
@@ -455,10 +447,7 @@ fn job_counts_each_success_once() {
             Change::Set("/spec/suspend", json!(true)),
             Change::Set("/spec/suspend", json!(false)),
         ],
-        always: |pods| {
-            let count = active(pods).count();
-            assert!(count <= 3, "{count} pods at work, never more than 3");
-        },
+        always: at_most_three_at_work,
         done: |cluster, held| {
             let done = is_complete(cluster)
                 && job_status(cluster, "uncountedTerminatedPods").is_null()
@@ -515,10 +504,7 @@ fn orphaned_job_pods_lose_finalizer() {
             Change::Delete(Propagation::Orphan),
             Change::Kill,
         ],
-        always: |pods| {
-            let count = active(pods).count();
-            assert!(count <= 3, "{count} pods at work, never more than 3");
-        },
+        always: at_most_three_at_work,
         done: |cluster, _| {
             let free = |pod: &Value| {
                 let finalizers = pod["metadata"]["finalizers"].as_array();
@@ -533,13 +519,12 @@ fn orphaned_job_pods_lose_finalizer() {
 /// The quota is never exceeded, and its usage is exact after convergence.
 #[test]
 fn quota_holds_during_rollout() {
-    let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota",
-        "metadata": {"name": "few", "namespace": "default"}, "spec": {"hard": {"pods": "3"}}});
+    let spec = json!({"hard": {"pods": "3"}});
     run(&Scenario {
         name: "quotas",
         kind: &kinds::DEPLOYMENT,
         changes: vec![
-            Change::Create(quota),
+            Change::Create(fake::manifest(&kinds::RESOURCE_QUOTA, "few", json!({"spec": spec}))),
             Change::Create(fake::deployment("web", 5, "a")),
             Change::Kill,
             Change::Image("b"),
@@ -550,11 +535,8 @@ fn quota_holds_during_rollout() {
             assert!(count <= 3, "{count} pods, and the quota is 3");
         },
         done: |cluster, _| {
-            let used =
-                cluster.get(&kinds::RESOURCE_QUOTA, "few").unwrap()["status"]["used"].clone();
-            cluster.ready() == 2
-                && images(cluster) == HashMap::from([("b".to_owned(), 2)])
-                && used["pods"] == json!("2")
+            runs(cluster, 2, "b")
+                && cluster.status(&kinds::RESOURCE_QUOTA, "few")["used"]["pods"] == "2"
         },
     });
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_objects::{OnRestore, kinds};
-use quorate_registry::{EventKind, Object, ObjectEvent, Propagation};
+use quorate_registry::{EventKind, Object, ObjectEvent};
 
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
@@ -63,9 +63,7 @@ impl Controller for Namespaces {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         if !self.context.is_terminating(&key.name) {
             for object in self.left_behind(Some(&key.name)) {
-                self.context
-                    .delete(object.kind, &object.meta, None, Propagation::Background)
-                    .await?;
+                self.context.remove(object.kind, &object.meta).await?;
             }
             return Ok(Requeue::Done);
         }

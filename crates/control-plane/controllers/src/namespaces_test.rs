@@ -13,11 +13,8 @@ async fn kept_objects_follow_a_namespace_that_a_restore_deletes() {
             "metadata": {"name": "c", "namespace": namespace}, "storageClassName": "local"});
         cluster.create(capacity).await;
     }
-    cluster
-        .store
-        .txn(TxnRequest::delete(KeyRange::single("/registry/namespaces/a")))
-        .await
-        .unwrap();
+    let delete = TxnRequest::delete(KeyRange::single("/registry/namespaces/a"));
+    cluster.store.txn(delete).await.unwrap();
     let cache = cluster.registry.cache();
     cluster.until("the namespace is gone", |_| cache.get(&NAMESPACE, "", "a").is_none()).await;
     let _leader = cluster.lead();

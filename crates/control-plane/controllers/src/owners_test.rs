@@ -7,7 +7,7 @@ use quorate_objects::kinds;
 use quorate_registry::{Object, Propagation};
 use serde_json::{Value, json};
 
-use crate::fake::{Cluster, deployment, manifest, template};
+use crate::fake::{Cluster, manifest, replica_set, template};
 
 /// A pod in `kube-public` whose controller reference has the uid of `owner`.
 fn guest(owner: &Object, api_version: &str, kind: &str) -> Value {
@@ -28,9 +28,7 @@ fn stored_guest(cluster: &Cluster) -> Option<Arc<Object>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ignores_cross_namespace_owner_references() {
     let cluster = Cluster::new(0).await;
-    let mut set = deployment("web", 1, "a");
-    set["kind"] = json!("ReplicaSet");
-    let set = cluster.create(set).await;
+    let set = cluster.create(replica_set("web", 1)).await;
     // An unknown kind keeps the garbage collector from deleting it.
     let before = cluster.create(guest(&set, "example.com/v1", "Unknown")).await;
     let _leader = cluster.lead();
@@ -45,10 +43,8 @@ async fn ignores_cross_namespace_owner_references() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_scoped_owner_spans_namespaces() {
     let cluster = Cluster::new(0).await;
-    let (api_version, kind) = ("rbac.authorization.k8s.io/v1", "ClusterRole");
-    let role = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "owner"}});
-    let role = cluster.create(role).await;
-    cluster.create(guest(&role, api_version, kind)).await;
+    let role = cluster.add(&kinds::CLUSTER_ROLE, "owner", json!({})).await;
+    cluster.create(guest(&role, "rbac.authorization.k8s.io/v1", "ClusterRole")).await;
     let _leader = cluster.lead();
 
     cluster.delete_with(&kinds::CLUSTER_ROLE, "owner", Propagation::Orphan).await;

@@ -18,7 +18,6 @@ async fn recounts_only_when_usage_may_drop() {
     let pending = cluster.add(&kinds::POD, "a", json!({"spec": spec})).await;
     let service =
         cluster.add(&kinds::SERVICE, "web", json!({"spec": {"ports": [{"port": 80}]}})).await;
-    cluster.settle().await;
     let wanted = |kind: EventKind, object: &Arc<Object>| {
         let (object, revision) = (Some(Arc::clone(object)), object.revision);
         let keys = quotas.keys_for_event(&ObjectEvent { kind, object, previous: None, revision });
@@ -32,8 +31,7 @@ async fn recounts_only_when_usage_may_drop() {
     assert_eq!(running.field("status.phase"), Some("Running"));
     assert!(wanted(EventKind::Modified, &running).is_empty());
     assert_eq!(wanted(EventKind::Deleted, &running), ["few"]);
-    cluster.succeed("a").await;
-    cluster.settle().await;
+    cluster.set_status(&kinds::POD, "a", "phase", json!("Succeeded")).await;
     assert_eq!(wanted(EventKind::Modified, &pod()), ["few"]);
     assert_eq!(wanted(EventKind::Modified, &service), ["few"]);
     assert_eq!(wanted(EventKind::Added, &few), ["few"]);
@@ -45,7 +43,6 @@ async fn new_quota_is_recounted_after_delay() {
     let cluster = Cluster::new(0).await;
     let quotas = Quotas { context: cluster.context() };
     let few = add_quota(&cluster, &json!({"pods": "3"})).await;
-    cluster.settle().await;
     let again = quotas.reconcile(&key_of(&few)).await.unwrap();
     assert_eq!(again, Requeue::After(QUOTA_PROPAGATION_DELAY));
     cluster.settle().await;
@@ -74,8 +71,7 @@ async fn written_status_returns_to_spec() {
     assert_eq!(updated.value()["status"]["hard"], small);
 
     let leader = cluster.lead();
-    let follows =
-        |c: &Cluster| c.get(&kinds::RESOURCE_QUOTA, "few").unwrap()["status"]["hard"] == medium;
+    let follows = |c: &Cluster| c.status(&kinds::RESOURCE_QUOTA, "few")["hard"] == medium;
     patch(&cluster, Subresource::Main, json!({"spec": {"hard": medium}})).await;
     cluster.until("the status follows the spec", follows).await;
     let patched = patch(&cluster, Subresource::Status, json!({"status": {"hard": large}})).await;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorate_objects::kinds;
-use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
 use crate::fake::{self, Cluster};
@@ -48,33 +47,27 @@ async fn resync_enqueues_only_pods_needing_work() {
     let mut named = pod("named", "here");
     named["metadata"]["labels"] = json!({"kind": "ephemeral"});
     cluster.create(named).await;
-    cluster.delete(&kinds::POD, "leaves", DeleteOptions::default()).await;
-    cluster.settle().await;
+    cluster.remove(&kinds::POD, "leaves").await;
 
     let context = || cluster.context();
     let collector = PodCollector::new(context(), Duration::from_secs(60), Duration::from_secs(60));
     assert_eq!(all(&collector), ["leaves", "lost"]);
     assert_eq!(all(&TaintEviction::new(context(), Some(300))), ["out"]);
-    assert_eq!(all(&EphemeralClaims::new(context())), ["waits"]);
+    assert_eq!(all(&EphemeralClaims { context: context() }), ["waits"]);
 }
 
 #[tokio::test]
 async fn missing_node_grace_resets_when_node_returns() {
     let cluster = Cluster::new(0).await;
     cluster.create(pod("a", "late")).await;
-    cluster.settle().await;
-    let context = cluster.context();
     let grace = Duration::from_millis(200);
-    let collector = PodCollector::new(context, Duration::from_secs(60), grace);
+    let collector = PodCollector::new(cluster.context(), Duration::from_secs(60), grace);
     let key = collector.all_keys().remove(0);
     collector.reconcile(&key).await.unwrap();
     cluster.create(fake::node("late")).await;
-    cluster.settle().await;
     // The collector learns of the new node from a resync only, without a watch event.
     assert_eq!(all(&collector), Vec::<String>::new());
-    let options = DeleteOptions::default();
-    cluster.registry.delete(&kinds::NODE, "", "late", &options).await.unwrap();
-    cluster.settle().await;
+    cluster.remove(&kinds::NODE, "late").await;
     tokio::time::sleep(grace).await;
     collector.reconcile(&key).await.unwrap();
     cluster.settle().await;

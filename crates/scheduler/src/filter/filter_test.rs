@@ -1,26 +1,13 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fixtures::{as_node, as_pod, node, pod};
-use crate::snapshot::ClusterSnapshot;
+use crate::fixtures::{as_pod, node, on, pod, with_nodes};
 
 /// The rejection messages for a pod on a node; empty if the pod fits.
-fn reasons(on: &Value, of: &Value) -> Vec<String> {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(on));
-    match check(&PodRequirements::of(&as_pod(of)), NodeView::of(&snapshot, 0), None) {
-        Ok(()) => Vec::new(),
-        Err(reason) => reason.messages(),
-    }
-}
-
-fn reason(on: &Value, of: &Value) -> String {
-    reasons(on, of).join("; ")
-}
-
-#[test]
-fn plain_pod_fits_plain_node() {
-    assert_eq!(reason(&node("n1", "2", "4Gi"), &pod("p", "1", "1Gi")), "");
+fn reason(node: &Value, pod: &Value) -> String {
+    let snapshot = with_nodes([node.clone()]);
+    let result = check(&PodRequirements::of(&as_pod(pod)), NodeView::of(&snapshot, 0), None);
+    result.err().map(|reason| reason.messages().join("; ")).unwrap_or_default()
 }
 
 #[test]
@@ -166,16 +153,14 @@ fn node_affinity_needs_one_nonempty_matching_term() {
 
 #[test]
 fn rejects_conflicting_host_ports() {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("n1", "1", "1Gi")));
+    let mut snapshot = with_nodes([node("n1", "1", "1Gi")]);
     let with_port = |name: &str, protocol: &str, ip: &str| {
         let mut p = pod(name, "0", "0");
         p["spec"]["containers"][0]["ports"] =
             json!([{"containerPort": 80, "hostPort": 8080, "protocol": protocol, "hostIP": ip}]);
         p
     };
-    let mut first = with_port("first", "TCP", "127.0.0.1");
-    first["spec"]["nodeName"] = json!("n1");
+    let first = on("n1", with_port("first", "TCP", "127.0.0.1"));
     snapshot.set_pod(&as_pod(&first));
     for (protocol, ip, free) in [
         ("TCP", "", false),

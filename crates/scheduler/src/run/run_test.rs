@@ -10,19 +10,50 @@ use quorate_store::{MemoryStore, RangeRequest};
 use serde_json::json;
 
 use super::*;
-use crate::fixtures::{node, pod};
+use crate::fixtures::{node, pod, with_claims};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn registry(store: &Arc<MemoryStore>, cancel: &CancellationToken) -> Registry {
-    let shared: quorate_store::SharedStore = Arc::clone(store) as _;
-    let registry = Registry::start(shared, RegistryOptions::default(), cancel.clone());
+/// A store and its registry, with these nodes and their CPUs.
+async fn cluster(nodes: &[(&str, &str)]) -> (Arc<MemoryStore>, Registry) {
+    let store = MemoryStore::new();
+    let registry =
+        Registry::start(store.clone(), RegistryOptions::default(), CancellationToken::new());
     registry.wait_synced(WAIT_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
     // A new PVC gets its default StorageClass from the cache, so wait for the class to appear.
     let classes = || registry.cache().list(&kinds::STORAGE_CLASS, None);
     until(&registry, "there is a storage class", || !classes().is_empty()).await;
-    registry
+    for (name, cpu) in nodes {
+        create_node(&registry, name, cpu).await;
+    }
+    (store, registry)
+}
+
+/// A scheduler that runs in one term.
+struct Leader {
+    task: tokio::task::JoinHandle<()>,
+    cancel: CancellationToken,
+}
+
+impl Leader {
+    fn start(registry: &Registry, options: SchedulerOptions, term: u64) -> Self {
+        Self::promote(Standby::new(registry.clone(), options), term)
+    }
+
+    fn promote(standby: Standby, term: u64) -> Self {
+        let cancel = CancellationToken::new();
+        Self { task: tokio::spawn(run(standby, term, cancel.clone())), cancel }
+    }
+
+    async fn stop(self) {
+        self.cancel.cancel();
+        self.task.await.unwrap();
+    }
+}
+
+fn impatient() -> SchedulerOptions {
+    SchedulerOptions { back_off_first: Duration::from_millis(10), ..Default::default() }
 }
 
 async fn create_node(registry: &Registry, name: &str, cpu: &str) {
@@ -30,6 +61,18 @@ async fn create_node(registry: &Registry, name: &str, cpu: &str) {
     registry.create(value.clone(), &WriteOptions::default()).await.unwrap();
     let written = registry.update_status(value, &WriteOptions::default()).await.unwrap();
     registry.cache().wait(written.revision, WAIT_TIMEOUT).await.unwrap();
+}
+
+/// Creates a pod and its PVC, of the same name.
+async fn create_with_claim(registry: &Registry, name: &str, class: Option<&str>) {
+    let claim = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"namespace": "default", "name": name},
+        "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": class,
+                 "resources": {"requests": {"storage": "1Gi"}}},
+    });
+    create(registry, claim).await;
+    create(registry, with_claims(name, &[name])).await;
 }
 
 async fn create_pod(registry: &Registry, name: &str, cpu: &str) {
@@ -53,22 +96,16 @@ async fn until(registry: &Registry, what: &str, condition: impl Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn binds_pods_as_capacity_becomes_available() {
-    let cancel = CancellationToken::new();
-    let store = MemoryStore::new();
-    let registry = registry(&store, &cancel).await;
-    create_node(&registry, "n1", "2").await;
-    let options =
-        SchedulerOptions { back_off_first: Duration::from_millis(10), ..Default::default() };
-    let task = tokio::spawn(run(Standby::new(registry.clone(), options), 1, cancel.clone()));
+    let (store, registry) = cluster(&[("n1", "2")]).await;
+    let leader = Leader::start(&registry, impatient(), 1);
     for n in 0..3 {
         create_pod(&registry, &format!("p{n}"), "1").await;
     }
     let bound = || registry.cache().pods_on("n1").len();
     let waiting = || {
-        let pods = registry.cache().list(&kinds::POD, None);
-        pods.into_iter()
-            .filter(|p| p.field("spec.nodeName").is_none_or(str::is_empty))
-            .collect::<Vec<_>>()
+        let mut pods = registry.cache().list(&kinds::POD, None);
+        pods.retain(|p| p.field("spec.nodeName").is_none_or(str::is_empty));
+        pods
     };
     let says_why = || {
         waiting().iter().any(|p| {
@@ -89,15 +126,12 @@ async fn binds_pods_as_capacity_becomes_available() {
     assert_eq!(bound(), 2);
     // After a term change, the scheduler exits and binds nothing more.
     store.set_term(2);
-    let names: Vec<_> =
-        registry.cache().list(&kinds::POD, None).iter().map(|p| p.name().to_owned()).collect();
-    for name in names {
-        registry.delete(&kinds::POD, "default", &name, &now).await.unwrap();
+    for object in registry.cache().list(&kinds::POD, None) {
+        registry.delete(&kinds::POD, "default", object.name(), &now).await.unwrap();
     }
     create_pod(&registry, "late", "1").await;
-    tokio::time::timeout(WAIT_TIMEOUT, task).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, leader.task).await.unwrap().unwrap();
     assert_eq!(waiting().len(), 1);
-    cancel.cancel();
 }
 
 fn pod_of(registry: &Registry, name: &str) -> Option<Arc<Pod>> {
@@ -115,18 +149,10 @@ async fn create(registry: &Registry, value: serde_json::Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn preemption_evicts_victim_and_is_explained() {
-    let cancel = CancellationToken::new();
-    let store = MemoryStore::new();
-    let registry = registry(&store, &cancel).await;
-    create_node(&registry, "n1", "1").await;
-    let explainer = Explainer::default();
-    let options = SchedulerOptions {
-        back_off_first: Duration::from_millis(10),
-        explainer: explainer.clone(),
-        ..Default::default()
-    };
-    let first = CancellationToken::new();
-    let task = tokio::spawn(run(Standby::new(registry.clone(), options.clone()), 1, first.clone()));
+    let (store, registry) = cluster(&[("n1", "1")]).await;
+    let options = impatient();
+    let explainer = options.explainer.clone();
+    let leader = Leader::start(&registry, options.clone(), 1);
     create_pod(&registry, "low", "1").await;
     until(&registry, "the first is bound", || is_bound(&registry, "low")).await;
     // A pod that is placed before it is stored gets its record only after the write.
@@ -164,12 +190,10 @@ async fn preemption_evicts_victim_and_is_explained() {
     assert_eq!(missing, Err(ExplainError::NotFound("nobody".into())));
 
     // A new leader has no record, so it re-evaluates the pod.
-    first.cancel();
-    task.await.unwrap();
+    leader.stop().await;
     assert_eq!(explainer.explain("default", "high").await, Err(ExplainError::NotRunning));
     store.set_term(2);
-    let second = CancellationToken::new();
-    let task = tokio::spawn(run(Standby::new(registry.clone(), options), 2, second.clone()));
+    let leader = Leader::start(&registry, options, 2);
     let told = loop {
         match explainer.explain("default", "high").await {
             Ok(told) => break told,
@@ -177,19 +201,15 @@ async fn preemption_evicts_victim_and_is_explained() {
         }
     };
     assert_eq!((told.decision.node(), told.decided_at, told.term), (Some("n1"), None, 2));
-    second.cancel();
-    task.await.unwrap();
-    cancel.cancel();
+    leader.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eviction_reason_outlives_deleted_pod() {
-    let cancel = CancellationToken::new();
-    let registry = registry(&MemoryStore::new(), &cancel).await;
-    create_node(&registry, "n1", "4").await;
-    let explainer = Explainer::default();
-    let options = SchedulerOptions { explainer: explainer.clone(), ..Default::default() };
-    let task = tokio::spawn(run(Standby::new(registry.clone(), options), 1, cancel.clone()));
+    let (_, registry) = cluster(&[("n1", "4")]).await;
+    let options = SchedulerOptions::default();
+    let explainer = options.explainer.clone();
+    let leader = Leader::start(&registry, options, 1);
     create_pod(&registry, "drained", "1").await;
     until(&registry, "it is bound", || is_bound(&registry, "drained")).await;
     let mut running = pod_of(&registry, "drained").unwrap().to_value().unwrap();
@@ -207,49 +227,31 @@ async fn eviction_reason_outlives_deleted_pod() {
         }
     };
     tokio::time::timeout(WAIT_TIMEOUT, told).await.expect("it is told");
-    cancel.cancel();
-    task.await.unwrap();
+    leader.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pvc_gets_selected_node_before_binding() {
-    let cancel = CancellationToken::new();
-    let registry = registry(&MemoryStore::new(), &cancel).await;
-    create_node(&registry, "n1", "4").await;
-    let standby = Standby::new(registry.clone(), SchedulerOptions::default());
-    let task = tokio::spawn(run(standby, 1, cancel.clone()));
-    let claim = json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": {"namespace": "default", "name": "data"},
-        "spec": {"accessModes": ["ReadWriteOnce"],
-                 "resources": {"requests": {"storage": "1Gi"}}},
-    });
-    registry.create(claim, &WriteOptions::default()).await.unwrap();
-    let mut value = pod("db", "1", "1Mi");
-    value["spec"]["volumes"] =
-        json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
-    create(&registry, value).await;
+    let (_, registry) = cluster(&[("n1", "4")]).await;
+    let leader = Leader::start(&registry, SchedulerOptions::default(), 1);
+    create_with_claim(&registry, "db", None).await;
     until(&registry, "the pod is bound", || is_bound(&registry, "db")).await;
     let kind = &kinds::PERSISTENT_VOLUME_CLAIM;
-    let claim = registry.cache().get(kind, "default", "data").unwrap();
+    let claim = registry.cache().get(kind, "default", "db").unwrap();
     let node = &claim.value()["metadata"]["annotations"][storage::SELECTED_NODE];
     assert_eq!(node, &json!("n1"));
-    cancel.cancel();
-    task.await.unwrap();
+    leader.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn static_pv_is_reserved_before_binding() {
-    let cancel = CancellationToken::new();
-    let registry = registry(&MemoryStore::new(), &cancel).await;
-    let options = WriteOptions::default();
+    let (_, registry) = cluster(&[("n1", "4"), ("n2", "4")]).await;
     let class = json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "disks"},
         "provisioner": storage::NO_PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer",
     });
-    registry.create(class, &options).await.unwrap();
+    create(&registry, class).await;
     for host in ["n1", "n2"] {
-        create_node(&registry, host, "4").await;
         let here = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [host]});
         let volume = json!({
             "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": host},
@@ -259,23 +261,12 @@ async fn static_pv_is_reserved_before_binding() {
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
             },
         });
-        registry.create(volume, &options).await.unwrap();
+        create(&registry, volume).await;
     }
     for name in ["a", "b"] {
-        let claim = json!({
-            "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-            "metadata": {"namespace": "default", "name": name},
-            "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "disks",
-                     "resources": {"requests": {"storage": "1Gi"}}},
-        });
-        registry.create(claim, &options).await.unwrap();
-        let mut value = pod(name, "1", "1Mi");
-        value["spec"]["volumes"] =
-            json!([{"name": "data", "persistentVolumeClaim": {"claimName": name}}]);
-        create(&registry, value).await;
+        create_with_claim(&registry, name, Some("disks")).await;
     }
-    let standby = Standby::new(registry.clone(), SchedulerOptions::default());
-    let task = tokio::spawn(run(standby, 1, cancel.clone()));
+    let leader = Leader::start(&registry, SchedulerOptions::default(), 1);
     for name in ["a", "b"] {
         until(&registry, "the pod is bound", || is_bound(&registry, name)).await;
         let object = pod_of(&registry, name).unwrap();
@@ -284,8 +275,7 @@ async fn static_pv_is_reserved_before_binding() {
         let volume = registry.cache().get(&kinds::PERSISTENT_VOLUME, "", node).unwrap();
         assert_eq!(volume.value()["spec"]["claimRef"]["name"], json!(name));
     }
-    cancel.cancel();
-    task.await.unwrap();
+    leader.stop().await;
 }
 
 /// A standby's bound pod count, pending pod count, and allocated CPU per node.
@@ -300,25 +290,19 @@ fn known(standby: &Standby) -> (usize, usize, Vec<(String, i64)>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn incremental_standby_matches_fresh_list() {
-    let cancel = CancellationToken::new();
-    let store = MemoryStore::new();
-    let registry = registry(&store, &cancel).await;
-    create_node(&registry, "n1", "2").await;
+    let (store, registry) = cluster(&[("n1", "2")]).await;
     let mut early = Standby::new(registry.clone(), SchedulerOptions::default());
     early.step().await.unwrap();
     assert_eq!(known(&early), (0, 0, vec![("n1".into(), 0)]));
 
-    let leader = CancellationToken::new();
-    let standby = Standby::new(registry.clone(), SchedulerOptions::default());
-    let task = tokio::spawn(run(standby, 1, leader.clone()));
+    let leader = Leader::start(&registry, SchedulerOptions::default(), 1);
     for n in 0..4 {
         create_pod(&registry, &format!("p{n}"), "1").await;
     }
     create_node(&registry, "n2", "1").await;
     let bound = || registry.cache().pods_on("n1").len() + registry.cache().pods_on("n2").len();
     until(&registry, "three are bound", || bound() == 3).await;
-    leader.cancel();
-    task.await.unwrap();
+    leader.stop().await;
     // Delete a pod and recreate it under the same name.
     let name = registry.cache().pods_on("n1")[0].name().to_owned();
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
@@ -336,19 +320,14 @@ async fn incremental_standby_matches_fresh_list() {
 
     // The standby takes over where the previous leader stopped.
     store.set_term(2);
-    let second = CancellationToken::new();
-    let task = tokio::spawn(run(early, 2, second.clone()));
+    let leader = Leader::promote(early, 2);
     until(&registry, "three are bound again", || bound() == 3).await;
-    second.cancel();
-    task.await.unwrap();
-    cancel.cancel();
+    leader.stop().await;
 }
 
 #[tokio::test]
 async fn standby_tracks_set_and_cleared_nominations() {
-    let cancel = CancellationToken::new();
-    let registry = registry(&MemoryStore::new(), &cancel).await;
-    create_node(&registry, "n1", "1").await;
+    let (_, registry) = cluster(&[("n1", "1")]).await;
     let mut value = pod("high", "1", "1Mi");
     value["metadata"]["uid"].take();
     let pod = registry.create(value.clone(), &WriteOptions::default()).await.unwrap();
@@ -365,17 +344,14 @@ async fn standby_tracks_set_and_cleared_nominations() {
     assert_eq!(kept(&mut cluster, Some("n1")).await, 1);
     assert_eq!(kept(&mut cluster, Some("n1")).await, 1);
     assert_eq!(kept(&mut cluster, None).await, 0);
-    cancel.cancel();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_create_releases_assumed_capacity() {
-    let cancel = CancellationToken::new();
-    let registry = registry(&MemoryStore::new(), &cancel).await;
-    create_node(&registry, "n1", "3").await;
-    let explainer = Explainer::default();
-    let options = SchedulerOptions { explainer: explainer.clone(), ..Default::default() };
-    let task = tokio::spawn(run(Standby::new(registry.clone(), options), 1, cancel.clone()));
+    let (_, registry) = cluster(&[("n1", "3")]).await;
+    let options = SchedulerOptions::default();
+    let explainer = options.explainer.clone();
+    let leader = Leader::start(&registry, options, 1);
     let with_name = |name: &str| pod(name, "1", "1Mi");
     let options = WriteOptions::default();
     // The scheduler is running once it answers explain requests.
@@ -392,17 +368,13 @@ async fn failed_create_releases_assumed_capacity() {
     until(&registry, "there is room", || is_bound(&registry, "b")).await;
     let told = explainer.explain("default", "a").await.unwrap();
     assert_eq!(told.decision.node(), Some("n1"));
-    cancel.cancel();
-    task.await.unwrap();
+    leader.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_track_attempts_and_pending_pods() {
-    let cancel = CancellationToken::new();
-    let _stop = cancel.clone().drop_guard();
-    let registry = registry(&MemoryStore::new(), &cancel).await;
-    create_node(&registry, "n1", "1").await;
-    let (options, term) = (SchedulerOptions::default(), cancel.child_token());
+    let (_, registry) = cluster(&[("n1", "1")]).await;
+    let options = SchedulerOptions::default();
     let metrics = options.metrics.clone();
     let has = |sample: &str| {
         let mut scrape = Scrape::default();
@@ -413,15 +385,14 @@ async fn metrics_track_attempts_and_pending_pods() {
         let labels = format!(r#"profile="default-scheduler",result="{result}""#);
         has(&format!("scheduler_schedule_attempts_total{{{labels}}} {count}"))
     };
-    let task = tokio::spawn(run(Standby::new(registry.clone(), options), 1, term.clone()));
+    let leader = Leader::start(&registry, options, 1);
     create_pod(&registry, "fits", "1").await;
     until(&registry, "one attempt succeeded", || attempts("scheduled", 1)).await;
     create_pod(&registry, "too-large", "2").await;
     let pending = || has(r#"scheduler_pending_pods{queue="unschedulable"} 1"#);
     until(&registry, "one pod is pending", pending).await;
     assert!(!attempts("unschedulable", 0));
-    term.cancel();
-    task.await.unwrap();
+    leader.stop().await;
     assert!(has(r#"scheduler_pending_pods{queue="unschedulable"} 0"#));
     assert!(attempts("scheduled", 1));
 }
@@ -430,9 +401,9 @@ async fn metrics_track_attempts_and_pending_pods() {
 async fn relist_revokes_followers_placements() {
     // The second term belongs to another leader.
     for (is_behind, term, revocations) in [(false, 1, 0), (true, 1, 1), (true, 2, 0)] {
-        let (store, cancel) = (MemoryStore::new(), CancellationToken::new());
+        let store = MemoryStore::new();
         let short = RegistryOptions { watch_ring: 1, ..RegistryOptions::default() };
-        let registry = Registry::start(store.clone(), short, cancel.clone());
+        let registry = Registry::start(store.clone(), short, CancellationToken::new());
         registry.wait_synced(WAIT_TIMEOUT).await.unwrap();
         let options = SchedulerOptions::default();
         let explainer = options.explainer.clone();
@@ -443,10 +414,10 @@ async fn relist_revokes_followers_placements() {
             create_node(&registry, "n2", "1").await;
         }
         store.set_term(term);
-        let task = tokio::spawn(run(standby, 1, cancel.clone()));
+        let leader = Leader::promote(standby, 1);
         let is_scheduling = async {
             while explainer.explain("default", "a").await == Err(ExplainError::NotRunning) {
-                if task.is_finished() {
+                if leader.task.is_finished() {
                     return false;
                 }
                 tokio::task::yield_now().await;
@@ -456,15 +427,13 @@ async fn relist_revokes_followers_placements() {
         assert_eq!(tokio::time::timeout(WAIT_TIMEOUT, is_scheduling).await.unwrap(), term == 1);
         let guard = store.machine().range(&RangeRequest::key("\0quorate/placements")).unwrap();
         assert_eq!(guard.kvs.first().map_or(0, |found| found.version), revocations);
-        cancel.cancel();
-        task.await.unwrap();
+        leader.stop().await;
     }
 }
 
 #[tokio::test]
 async fn stopped_scheduler_binds_nothing() {
-    let (store, stop) = (MemoryStore::new(), CancellationToken::new());
-    let registry = registry(&store, &CancellationToken::new()).await;
+    let ((_, registry), stop) = (cluster(&[]).await, CancellationToken::new());
     create_pod(&registry, "a", "1").await;
     create_node(&registry, "n1", "1").await;
     let mut standby = Standby::new(registry.clone(), SchedulerOptions::default());

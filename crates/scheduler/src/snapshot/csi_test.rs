@@ -1,27 +1,22 @@
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::storage::SELECTED_NODE;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::decide::{Outcome, Policy, decide};
-use crate::fixtures::{as_node, as_pod, node, pod};
+use crate::decide::{Policy, decide};
+use crate::fixtures::{self, as_pod, on, outcome, pod, read, with_claims};
 use crate::snapshot::ClusterSnapshot;
 
 const DRIVER: &str = "disk.example.com";
 const HOST: &str = "kubernetes.io/hostname";
 
-fn read<T: DeserializeOwned>(object: Value) -> T {
-    serde_json::from_value(object).expect("an object of this type")
-}
-
 fn register(snapshot: &mut ClusterSnapshot, name: &str, limit: Option<i32>) {
     let driver = json!({"name": DRIVER, "nodeID": name, "allocatable": {"count": limit}});
-    snapshot.claims.csi.set_node(name, Some(&read(json!({"spec": {"drivers": [driver]}}))));
+    snapshot.claims.csi.set_node(name, Some(&read(&json!({"spec": {"drivers": [driver]}}))));
 }
 
 fn set_claim(snapshot: &mut ClusterSnapshot, name: &str, selected: Option<&str>) {
     let annotations = selected.map(|node| json!({(SELECTED_NODE): node}));
-    snapshot.claims.set_claim(&read(json!({
+    snapshot.claims.set_claim(&read(&json!({
         "metadata": {"namespace": "default", "name": name, "annotations": annotations},
         "spec": {"storageClassName": "c", "resources": {"requests": {"storage": "2Gi"}}},
     })));
@@ -29,32 +24,20 @@ fn set_claim(snapshot: &mut ClusterSnapshot, name: &str, selected: Option<&str>)
 
 /// Nodes with the driver, its class, and the unbound PVCs `a` and `b`.
 fn cluster(nodes: &[&str], topologies: Value) -> ClusterSnapshot {
-    let mut snapshot = ClusterSnapshot::new();
+    let mut snapshot = fixtures::cluster(nodes, &[]);
     for name in nodes {
-        snapshot.set_node(&as_node(&node(name, "4", "64Gi")));
         register(&mut snapshot, name, None);
     }
     let class = json!({"metadata": {"name": "c"}, "provisioner": DRIVER,
         "volumeBindingMode": "WaitForFirstConsumer", "allowedTopologies": topologies});
-    snapshot.claims.set_class("c", Some(read(class)));
+    snapshot.claims.set_class("c", Some(read(&class)));
     set_claim(&mut snapshot, "a", None);
     set_claim(&mut snapshot, "b", None);
     snapshot
 }
 
 fn with_claim(name: &str, claim: &str) -> Pod {
-    let mut value = pod(name, "1", "0");
-    value["spec"]["volumes"] =
-        json!([{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]);
-    as_pod(&value)
-}
-
-/// The chosen node, or why there is none.
-fn outcome(snapshot: &mut ClusterSnapshot, object: &Pod) -> String {
-    match decide(snapshot, &Policy::default(), object).outcome {
-        Outcome::Node(node) => node,
-        Outcome::Unschedulable(why) => why.to_string(),
-    }
+    as_pod(&with_claims(name, &[claim]))
 }
 
 #[test]
@@ -77,9 +60,7 @@ fn node_needs_the_driver() {
 fn volume_limit_counts_each_volume_once() {
     let mut snapshot = cluster(&["n1"], Value::Null);
     register(&mut snapshot, "n1", Some(1));
-    let mut first = with_claim("first", "a");
-    first.spec.as_mut().expect("a spec").node_name = Some("n1".to_owned());
-    snapshot.set_pod(&first);
+    snapshot.set_pod(&as_pod(&on("n1", with_claims("first", &["a"]))));
     assert_eq!(outcome(&mut snapshot, &with_claim("same", "a")), "n1");
     let mut other = with_claim("other", "b");
     assert!(outcome(&mut snapshot, &other).contains("exceed max volume count"));
@@ -100,10 +81,13 @@ fn allowed_topologies_restrict_new_volumes() {
 fn published_capacity_restricts_new_volumes() {
     let mut snapshot = cluster(&["n1", "n2"], Value::Null);
     let object = with_claim("p", "a");
-    snapshot.claims.csi.set_driver(DRIVER, Some(&read(json!({"spec": {"storageCapacity": true}}))));
+    snapshot
+        .claims
+        .csi
+        .set_driver(DRIVER, Some(&read(&json!({"spec": {"storageCapacity": true}}))));
     assert!(outcome(&mut snapshot, &object).contains("2 node(s) did not have enough free storage"));
     for (name, maximum) in [("n1", "1Gi"), ("n2", "2Gi")] {
-        let capacity = read(json!({"storageClassName": "c", "capacity": "9Gi",
+        let capacity = read(&json!({"storageClassName": "c", "capacity": "9Gi",
             "maximumVolumeSize": maximum, "nodeTopology": {"matchLabels": {(HOST): name}}}));
         snapshot.claims.csi.set_capacity("kube-system", name, Some(&capacity));
     }

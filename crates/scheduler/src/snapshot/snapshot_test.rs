@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::decide::{Policy, decide};
-use crate::fixtures::{as_node, as_pod, node, pod};
+use crate::fixtures::{as_node, as_pod, cluster, node, on, outcome, pod, with_nodes};
 
 const HOST: &str = "kubernetes.io/hostname";
 /// The nodes that have the label `pool`; at first, one in each zone.
@@ -320,11 +320,9 @@ fn spread_ignores_excluded_nodes() {
         snapshot.set_node(&make_node(number, number % 3).0);
     }
     let waiting = as_pod(&make_pod(0, 0, 1, Ask::SpreadInPool));
-    for (number, on) in [(1, "n2"), (2, "n3"), (3, "n3")] {
-        let mut placed = make_pod(number, 0, 1, Ask::Nothing);
-        placed["spec"]["nodeName"] = json!(on);
-        snapshot.set_pod(&as_pod(&placed));
-        assert_eq!(decide(&mut snapshot, &Policy::default(), &waiting).node(), Some("n0"));
+    for (number, node) in [(1, "n2"), (2, "n3"), (3, "n3")] {
+        snapshot.set_pod(&as_pod(&on(node, make_pod(number, 0, 1, Ask::Nothing))));
+        assert_eq!(outcome(&mut snapshot, &waiting), "n0");
     }
 }
 
@@ -350,8 +348,7 @@ fn one_pod_must_match_all_affinity_terms() {
 
 #[test]
 fn unused_classes_and_terms_are_collected() {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("n1", "4", "64Gi")));
+    let mut snapshot = cluster(&["n1"], &[]);
     for number in 0..2_000 {
         let mut value = make_pod(number, 0, 1, Ask::Apart(1, false));
         value["metadata"]["labels"] = json!({"app": format!("own{number}")});
@@ -366,8 +363,7 @@ fn unused_classes_and_terms_are_collected() {
 
 #[test]
 fn namespace_selector_tracks_label_changes() {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("n1", "4", "64Gi")));
+    let mut snapshot = cluster(&["n1"], &[]);
     let mut there = make_pod(0, 0, 1, Ask::Nothing);
     there["metadata"]["namespace"] = json!("other");
     there["spec"]["nodeName"] = json!("n1");
@@ -388,20 +384,15 @@ fn namespace_selector_tracks_label_changes() {
 /// Users control both the requests and `nodeName`, so a bound pod can request any amount.
 #[test]
 fn huge_requests_do_not_corrupt_node_totals() {
-    let mut snapshot = ClusterSnapshot::new();
     let mut host = node("n1", "4", "64Gi");
     host["status"]["allocatable"]["example.com/x"] = json!("2");
-    snapshot.set_node(&as_node(&host));
+    let mut snapshot = with_nodes([host]);
     let asking = |name: &str, amount: &str| {
         let mut value = pod(name, amount, amount);
         value["spec"]["containers"][0]["resources"]["requests"]["example.com/x"] = json!(amount);
         value
     };
-    let placed = |name: &str, amount: &str| {
-        let mut value = asking(name, amount);
-        value["spec"]["nodeName"] = json!("n1");
-        as_pod(&value)
-    };
+    let placed = |name: &str, amount: &str| as_pod(&on("n1", asking(name, amount)));
     snapshot.set_pod(&placed("small", "1"));
     let before = told(&snapshot);
     let most = i64::MAX.to_string();

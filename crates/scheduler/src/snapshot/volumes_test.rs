@@ -1,18 +1,13 @@
 use k8s_openapi::api::core::v1::Pod;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::decide::{Outcome, Policy, decide};
-use crate::fixtures::{as_node, as_pod, node, pod};
+use crate::decide::{Policy, decide};
+use crate::fixtures::{self, as_pod, cluster, on, outcome, read};
 use crate::reason::Filter;
 use crate::snapshot::ClusterSnapshot;
 
 const HOST: &str = "kubernetes.io/hostname";
-
-fn read<T: DeserializeOwned>(object: &Value) -> T {
-    serde_json::from_value(object.clone()).expect("an object of this type")
-}
 
 fn choose(snapshot: &mut ClusterSnapshot, object: &Pod, node: &str) -> Vec<ClaimBinding> {
     let class = snapshot.class_of(object);
@@ -21,55 +16,34 @@ fn choose(snapshot: &mut ClusterSnapshot, object: &Pod, node: &str) -> Vec<Claim
 
 #[test]
 fn pvc_pins_pod_to_volume_node() {
-    let mut snapshot = ClusterSnapshot::new();
-    for name in ["n1", "n2"] {
-        snapshot.set_node(&as_node(&node(name, "4", "64Gi")));
-    }
-    let class = serde_json::from_value(json!({"metadata": {"name": "local"},
-        "provisioner": storage::PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer"}));
-    snapshot.claims.set_class("local", Some(class.expect("a class")));
-    let mut value = pod("p", "1", "0");
-    value["spec"]["volumes"] =
-        json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
-    let object = as_pod(&value);
-    let policy = Policy::default();
-    let ask = |snapshot: &mut ClusterSnapshot| decide(snapshot, &policy, &object).outcome;
-    let words = |outcome: Outcome| match outcome {
-        Outcome::Node(node) => node,
-        Outcome::Unschedulable(why) => why.to_string(),
-    };
+    let mut snapshot = cluster(&["n1", "n2"], &[]);
+    let class = storage_class(storage::PROVISIONER, "WaitForFirstConsumer");
+    snapshot.claims.set_class("c", Some(read(&class)));
+    let object = with_claims("p", &["data"]);
     assert_eq!(
-        words(ask(&mut snapshot)),
+        outcome(&mut snapshot, &object),
         "0/2 nodes are available: 2 persistentvolumeclaim \"data\" not found."
     );
     let claim = |node: Option<&str>, volume: Option<&str>| {
         let annotations = node.map(|node| json!({(SELECTED_NODE): node}));
-        serde_json::from_value(json!({
+        read(&json!({
             "metadata": {"namespace": "default", "name": "data", "annotations": annotations},
-            "spec": {"volumeName": volume, "storageClassName": "local"},
+            "spec": {"volumeName": volume, "storageClassName": "c"},
         }))
-        .expect("a claim")
     };
     snapshot.claims.set_claim(&claim(None, None));
     // The assumed node applies first, then the annotation from the watch cache.
     let told = choose(&mut snapshot, &object, "n2");
     assert_eq!(told, [ClaimBinding { claim: "data".to_owned(), volume: None }]);
-    assert_eq!(words(ask(&mut snapshot)), "n2");
+    assert_eq!(outcome(&mut snapshot, &object), "n2");
     snapshot.claims.set_claim(&claim(Some("n1"), None));
-    assert_eq!(words(ask(&mut snapshot)), "n1");
-    let volume: PersistentVolume = serde_json::from_value(json!({
-        "metadata": {"name": "v"},
-        "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [
-            {"key": HOST, "operator": "In", "values": ["n2"]},
-        ]}]}}},
-    }))
-    .expect("a volume");
-    snapshot.claims.set_volume(&volume);
+    assert_eq!(outcome(&mut snapshot, &object), "n1");
+    snapshot.claims.set_volume(&read(&volume("v", "n2")));
     snapshot.claims.set_claim(&claim(None, Some("v")));
-    assert_eq!(words(ask(&mut snapshot)), "n2");
+    assert_eq!(outcome(&mut snapshot, &object), "n2");
     snapshot.remove_node("n2");
     assert_eq!(
-        words(ask(&mut snapshot)),
+        outcome(&mut snapshot, &object),
         "0/1 nodes are available: 1 node(s) had volume node affinity conflict."
     );
 }
@@ -77,8 +51,7 @@ fn pvc_pins_pod_to_volume_node() {
 /// Schedules a pod with one PVC on a one-node cluster. Returns the node name or the failure
 /// message.
 fn about_claims(objects: &[Value]) -> (ClusterSnapshot, String) {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("n1", "4", "64Gi")));
+    let mut snapshot = cluster(&["n1"], &[]);
     for object in objects {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         match object["kind"].as_str() {
@@ -89,24 +62,12 @@ fn about_claims(objects: &[Value]) -> (ClusterSnapshot, String) {
             _ => snapshot.claims.set_claim(&read(object)),
         }
     }
-    let decision = decide(&mut snapshot, &Policy::default(), &with_claim("p"));
-    let words = match decision.outcome {
-        Outcome::Node(node) => node,
-        Outcome::Unschedulable(why) => why.to_string(),
-    };
+    let words = outcome(&mut snapshot, &with_claims("p", &["data"]));
     (snapshot, words)
 }
 
-fn with_claim(name: &str) -> Pod {
-    with_claims(name, &["data"])
-}
-
 fn with_claims(name: &str, claims: &[&str]) -> Pod {
-    let mut value = pod(name, "1", "0");
-    let volume =
-        |claim: &&str| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}});
-    value["spec"]["volumes"] = claims.iter().map(volume).collect();
-    as_pod(&value)
+    as_pod(&fixtures::with_claims(name, claims))
 }
 
 fn claim_of_class(class: &Value, mode: &str) -> Value {
@@ -159,11 +120,10 @@ fn static_pvc_needs_free_pv_on_node() {
 
 /// Two nodes with one static PV each (`v1` and `v2`), and PVCs without a provisioner.
 fn with_volumes(claims: &[&str]) -> ClusterSnapshot {
-    let mut snapshot = ClusterSnapshot::new();
+    let mut snapshot = cluster(&["n1", "n2"], &[]);
     let class = storage_class(storage::NO_PROVISIONER, "WaitForFirstConsumer");
     snapshot.claims.set_class("c", Some(read(&class)));
     for (name, host) in [("v1", "n1"), ("v2", "n2")] {
-        snapshot.set_node(&as_node(&node(host, "4", "64Gi")));
         snapshot.claims.set_volume(&read(&volume(name, host)));
     }
     for name in claims {
@@ -241,16 +201,11 @@ fn read_write_once_pod_is_exclusive() {
     let claim = claim_of_class(&json!("c"), "ReadWriteOncePod");
     let (mut snapshot, words) = about_claims(&[class, claim]);
     assert_eq!(words, "n1");
-    let mut first = with_claim("first");
-    first.spec.as_mut().expect("a spec").node_name = Some("n1".to_owned());
+    let first = as_pod(&on("n1", fixtures::with_claims("first", &["data"])));
     snapshot.set_pod(&first);
-    let second = with_claim("second");
-    let why = decide(&mut snapshot, &Policy::default(), &second).outcome;
-    assert!(
-        matches!(&why, Outcome::Unschedulable(why)
-        if why.to_string().contains("ReadWriteOncePod")),
-        "{why:?}"
-    );
+    let second = with_claims("second", &["data"]);
+    let why = outcome(&mut snapshot, &second);
+    assert!(why.contains("ReadWriteOncePod"), "{why}");
     let freed = snapshot.remove_pod(&PodKey::of(&first));
     assert!(freed.meets([Filter::VolumeBinding].into()), "its end wakes the second");
     assert_eq!(decide(&mut snapshot, &Policy::default(), &second).node(), Some("n1"));

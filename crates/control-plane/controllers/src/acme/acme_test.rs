@@ -11,8 +11,7 @@ use quorate_objects::kinds;
 use quorate_objects::own::certificate;
 use quorate_objects::own::cluster_config::{ClusterConfig, NAME};
 use quorate_pki::{CertificateAuthority, Profile};
-use quorate_registry::DeleteOptions;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::issue::StoredLedger;
 use super::ledger::{CLAIM_GRACE, CLUSTER_BUDGET, NAMESPACE_BUDGET, Series};
@@ -20,7 +19,7 @@ use super::record::Record;
 use super::{AcmeCertificates, now, secret, solver};
 use crate::cluster_config::ClusterConfigs;
 use crate::fake::Cluster;
-use crate::framework::{Context, Controller as _};
+use crate::framework::Context;
 
 const DIRECTORY: &str = "https://ca.test/directory";
 /// What a certificate that may be ordered waits for, since no ingress controller runs.
@@ -34,8 +33,7 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Self {
         let cluster = Cluster::new(0).await;
-        let other = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "other"}});
-        cluster.create(other).await;
+        cluster.add(&kinds::NAMESPACE, "other", json!({})).await;
         let context = cluster.context();
         Self { cluster, context }
     }
@@ -65,14 +63,8 @@ impl Fixture {
 
     /// Reconciles every namespace as a new leader would.
     async fn reconcile(&self) {
-        let configs = ClusterConfigs::new(Arc::clone(&self.context));
-        configs.reconcile(&configs.all_keys()[0]).await.unwrap();
-        self.context.caught_up().await.unwrap();
-        let controller = AcmeCertificates::new(Arc::clone(&self.context));
-        for key in controller.all_keys() {
-            controller.reconcile(&key).await.unwrap();
-            self.context.caught_up().await.unwrap();
-        }
+        self.cluster.resync(&ClusterConfigs::new(Arc::clone(&self.context))).await;
+        self.cluster.resync(&AcmeCertificates::new(Arc::clone(&self.context))).await;
     }
 
     async fn expect(&self, namespace: &str, name: &str, state: State, part: &str) {
@@ -114,14 +106,12 @@ async fn a_host_belongs_to_one_namespace() {
     fixture.expect("default", "web", State::Pending, ALLOWED).await;
     assert_eq!(fixture.solvers(), 1);
 
-    fixture.cluster.delete(&kinds::INGRESS, "web", DeleteOptions::default()).await;
-    fixture.cluster.settle().await;
+    fixture.cluster.remove(&kinds::INGRESS, "web").await;
     fixture.expect("other", "web", State::Failed, "another namespace").await;
     fixture.ingress("default", "web", "tls", "a.test").await;
     fixture.expect("default", "web", State::Pending, ALLOWED).await;
 
-    fixture.cluster.delete(&kinds::INGRESS, "web", DeleteOptions::default()).await;
-    fixture.cluster.settle().await;
+    fixture.cluster.remove(&kinds::INGRESS, "web").await;
     let mut stored = StoredLedger::load(&fixture.context, "default").unwrap();
     stored.ledger.release(&BTreeSet::new(), now() - CLAIM_GRACE);
     stored.save(&fixture.context).await.unwrap();
@@ -165,19 +155,13 @@ async fn a_replaced_certificate_is_left_alone() {
     fixture.ingress("default", "web", "tls", "a.test").await;
     fixture.expect("default", "web", State::Ready, "").await;
     // The Certificate now says where it came from.
-    fixture
-        .cluster
-        .change(&kinds::SECRET, "tls", |it| it["metadata"]["annotations"] = json!({}))
-        .await;
-    fixture.cluster.settle().await;
+    let clear = |secret: &mut Value| secret["metadata"]["annotations"] = json!({});
+    fixture.cluster.change(&kinds::SECRET, "tls", clear).await;
     fixture.expect("default", "web", State::Ready, "").await;
     assert_eq!(fixture.solvers(), 0);
 
-    let replace = |secret: &mut serde_json::Value| {
-        secret["stringData"] = json!({"tls.crt": theirs.cert});
-    };
+    let replace = |secret: &mut Value| secret["stringData"] = json!({"tls.crt": theirs.cert});
     fixture.cluster.change(&kinds::SECRET, "tls", replace).await;
-    fixture.cluster.settle().await;
     fixture.expect("default", "web", State::Failed, "left alone").await;
     assert!(write().await.is_err());
 }
@@ -200,8 +184,7 @@ async fn a_certificate_exists_while_an_ingress_requests_it() {
     fixture.ingress("default", "web", "tls", "a.test").await;
     fixture.expect("default", "web", State::Pending, ALLOWED).await;
     assert_eq!(fixture.cluster.list(&certificate::KIND)[0]["status"]["hosts"], json!(["a.test"]));
-    fixture.cluster.delete(&kinds::INGRESS, "web", DeleteOptions::default()).await;
-    fixture.cluster.settle().await;
+    fixture.cluster.remove(&kinds::INGRESS, "web").await;
     fixture.reconcile().await;
     assert!(fixture.cluster.list(&certificate::KIND).is_empty());
 }
@@ -210,10 +193,8 @@ async fn a_certificate_exists_while_an_ingress_requests_it() {
 async fn only_our_own_solver_service_is_removed() {
     let fixture = Fixture::enabled().await;
     let metadata = json!({"namespace": acme::NAMESPACE, "name": solver::SERVICE});
-    fixture
-        .cluster
-        .create(json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": metadata}))
-        .await;
+    let foreign = json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": metadata});
+    fixture.cluster.create(foreign).await;
     let context = &fixture.context;
     solver::ensure_service(context, &super::config(context).unwrap().metadata).await.unwrap();
     context.caught_up().await.unwrap();
@@ -238,10 +219,8 @@ async fn a_foreign_host_does_not_stop_the_others_of_its_secret() {
     fixture.ingress("other", "web", "tls", "b.test").await;
     fixture.ingress("default", "web", "tls", "a.test").await;
     fixture.reconcile().await;
-    let add =
-        |it: &mut serde_json::Value| it["spec"]["tls"][0]["hosts"] = json!(["a.test", "b.test"]);
+    let add = |it: &mut Value| it["spec"]["tls"][0]["hosts"] = json!(["a.test", "b.test"]);
     fixture.cluster.change(&kinds::INGRESS, "web", add).await;
-    fixture.cluster.settle().await;
     fixture.expect("default", "web", State::Pending, ALLOWED).await;
 
     let profile = Profile::master(&["a.test".to_owned()], None);

@@ -7,7 +7,6 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{acme, kinds};
-use quorate_registry::Propagation;
 use serde::de::DeserializeOwned;
 
 use super::AcmeError;
@@ -70,6 +69,6 @@ impl Record {
         if self.meta.uid.is_none() {
             return Ok(());
         }
-        context.delete(&kinds::SECRET, &self.meta, None, Propagation::Background).await
+        context.remove(&kinds::SECRET, &self.meta).await
     }
 }

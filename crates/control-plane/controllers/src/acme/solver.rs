@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::ingress::CLASS_ANNOTATION;
 use quorate_objects::own::cluster_config;
 use quorate_objects::{acme, fnv, kinds};
-use quorate_registry::{Object, Propagation};
+use quorate_registry::Object;
 use serde_json::{Value, json};
 
 use super::{NAMESPACE_LABEL, tolerate};
@@ -54,7 +54,7 @@ pub(super) async fn remove_service(context: &Context) -> Result<(), ControllerEr
         };
         let mut owners = old.meta.owner_references.iter().flatten();
         if owners.any(|owner| owner.kind == cluster_config::KIND.kind) {
-            context.delete(kind, &old.meta, None, Propagation::Background).await?;
+            context.remove(kind, &old.meta).await?;
         }
     }
     Ok(())
@@ -125,8 +125,7 @@ pub(super) async fn prune(
 ) -> Result<(), ControllerError> {
     for solver in context.registry().cache().list(&kinds::INGRESS, Some(acme::NAMESPACE)) {
         if served_namespace(&solver) == Some(namespace) && !keep.contains(solver.name()) {
-            let background = Propagation::Background;
-            tolerate(context.delete(&kinds::INGRESS, &solver.meta, None, background).await)?;
+            tolerate(context.remove(&kinds::INGRESS, &solver.meta).await)?;
         }
     }
     Ok(())

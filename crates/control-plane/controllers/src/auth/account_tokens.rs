@@ -12,7 +12,7 @@ use quorate_objects::kinds;
 use quorate_objects::service_account::{
     KEY_ID, KEY_NAMESPACE, KEY_SECRET, TOKEN_SECRET_TYPE, key_id,
 };
-use quorate_registry::{Object, ObjectEvent, Propagation};
+use quorate_registry::{Object, ObjectEvent};
 
 use crate::api_access::{ApiAccess, is_signing_key};
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
@@ -24,16 +24,11 @@ const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 /// Populates service account token Secrets. Keys are those Secrets.
 pub struct AccountTokens {
-    context: Arc<Context>,
-    access: ApiAccess,
+    pub context: Arc<Context>,
+    pub access: ApiAccess,
 }
 
 impl AccountTokens {
-    #[must_use]
-    pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
-        Self { context, access }
-    }
-
     fn keys(&self, namespace: Option<&str>) -> Vec<Key> {
         let secrets = self.context.registry().cache().list(&kinds::SECRET, namespace);
         secrets.iter().filter(|secret| is_ours(secret)).map(|secret| key_of(secret)).collect()
@@ -109,10 +104,7 @@ impl Controller for AccountTokens {
             // The account may be applied after its Secret.
             None if uid.is_empty() => {}
             // The token belongs to a deleted service account.
-            _ => {
-                let meta = &secret.meta;
-                self.context.delete(&kinds::SECRET, meta, None, Propagation::Background).await?;
-            }
+            _ => self.context.remove(&kinds::SECRET, &secret.meta).await?,
         }
         Ok(Requeue::Done)
     }

@@ -1,5 +1,4 @@
 use quorate_objects::kinds;
-use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
 use super::{ACCOUNT, KEY_ID, KEY_NAMESPACE, KEY_SECRET, TOKEN_SECRET_TYPE};
@@ -27,7 +26,7 @@ async fn token_secrets_are_populated_and_deleted_with_account() {
         let filled = json!({"ca.crt": "UEVN", "namespace": "ZGVmYXVsdA==", "token": "cm9ib3Q="});
         cluster.until("a token", |cluster| data(cluster, name).as_ref() == Some(&filled)).await;
     }
-    cluster.delete(&kinds::SERVICE_ACCOUNT, "robot", DeleteOptions::default()).await;
+    cluster.remove(&kinds::SERVICE_ACCOUNT, "robot").await;
     for name in ["early", "late"] {
         cluster.until("its end", |cluster| data(cluster, name).is_none()).await;
     }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Secret;
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::{kinds, time};
-use quorate_registry::{Object, ObjectEvent, Propagation};
+use quorate_registry::{Object, ObjectEvent};
 
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
@@ -45,11 +45,7 @@ impl Controller for BootstrapTokens {
         let left = Duration::try_from(expires.duration_since(time::timestamp()));
         match left {
             Ok(left) if !left.is_zero() => Ok(Requeue::After(left)),
-            _ => {
-                let meta = &object.meta;
-                self.context.delete(&kinds::SECRET, meta, None, Propagation::Background).await?;
-                Ok(Requeue::Done)
-            }
+            _ => self.context.remove(&kinds::SECRET, &object.meta).await.map(|()| Requeue::Done),
         }
     }
 }

@@ -22,15 +22,11 @@ const CONFIG_MAP: &str = "extension-apiserver-authentication";
 
 /// Maintains the front-proxy Secret and ConfigMap. The only key is the ConfigMap.
 pub(crate) struct FrontProxy {
-    context: Arc<Context>,
-    access: ApiAccess,
+    pub context: Arc<Context>,
+    pub access: ApiAccess,
 }
 
 impl FrontProxy {
-    pub(crate) fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
-        Self { context, access: access.clone() }
-    }
-
     async fn create_secret(&self) -> Result<Requeue, ControllerError> {
         let tls = match quorate_pki::front_proxy() {
             Ok(tls) => tls,

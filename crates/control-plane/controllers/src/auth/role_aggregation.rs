@@ -40,7 +40,7 @@ impl Controller for RoleAggregation {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(role) = self.context.get::<ClusterRole>("", &key.name) else {
+        let Some(role) = self.context.find::<ClusterRole>(key) else {
             return Ok(Requeue::Done);
         };
         if role.aggregation_rule.is_none() || !rbac::own_rules(&role).is_empty() {

@@ -38,9 +38,7 @@ impl Controller for SigningRequestCleaner {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let found = self.context.get::<CertificateSigningRequest>("", &key.name);
-        let Some(request) = found.filter(|request| request.metadata.deletion_timestamp.is_none())
-        else {
+        let Some(request) = self.context.live::<CertificateSigningRequest>(key) else {
             return Ok(Requeue::Done);
         };
         let left = time_left(&request, time::timestamp());

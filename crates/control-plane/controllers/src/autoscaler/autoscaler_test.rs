@@ -2,18 +2,16 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use quorate_registry::remote::{Aggregator, Availability};
 use serde_json::json;
 
-use super::behavior::LimitedScale;
 use super::*;
-use crate::fake::{self, Cluster};
+use crate::fake::{self, Cluster, typed};
 
 fn samples(usages: &[i64]) -> Vec<Sample> {
     usages.iter().map(|usage| Sample { usage: Some(*usage), request: 100, ready: true }).collect()
 }
 
 fn proposed(current: i32, samples: &[Sample], percent: i32) -> i32 {
-    proposal::propose(current, samples, Target::Utilization(percent), Tolerance::of(None))
-        .unwrap()
-        .replicas
+    let target = Target::Utilization(percent);
+    proposal::propose(current, samples, target, Tolerance::of(None)).unwrap().replicas
 }
 
 #[test]
@@ -21,13 +19,9 @@ fn replicas_scale_with_usage_ratio() {
     assert_eq!(proposed(2, &samples(&[100, 100]), 50), 4);
     assert_eq!(proposed(2, &samples(&[52, 52]), 50), 2, "within the tolerance");
     assert_eq!(proposed(4, &samples(&[10, 10, 10, 10]), 50), 1);
-    let average = |usages: &[i64], value| {
-        proposal::propose(2, &samples(usages), Target::Average(value), Tolerance::of(None)).unwrap()
-    };
-    assert_eq!(
-        average(&[300, 300], 100),
-        Proposal { replicas: 6, average: 300, utilization: None }
-    );
+    let average =
+        proposal::propose(2, &samples(&[300, 300]), Target::Average(100), Tolerance::of(None));
+    assert_eq!(average, Ok(Proposal { replicas: 6, average: 300, utilization: None }));
     assert!(proposal::propose(2, &[], Target::Utilization(50), Tolerance::of(None)).is_err());
     let none = [Sample { usage: Some(1), request: 0, ready: true }];
     assert!(proposal::propose(1, &none, Target::Utilization(50), Tolerance::of(None)).is_err());
@@ -47,9 +41,8 @@ fn huge_requests_do_not_overflow() {
         containers: ["a", "b"].map(|name| (name.to_owned(), used)).into(),
         ..PodUsage::default()
     };
-    let metric: MetricSpec = serde_json::from_value(json!({"type": "Resource", "resource":
-        {"name": "memory", "target": {"type": "Utilization", "averageUtilization": 50}}}))
-    .unwrap();
+    let metric: MetricSpec = typed(json!({"type": "Resource", "resource":
+        {"name": "memory", "target": {"type": "Utilization", "averageUtilization": 50}}}));
     let usage = Measurement { usage, since_ms: 0 };
     let pods = [(Arc::clone(&object), Some(usage.clone())), (object, Some(usage))];
     let proposal = one(&metric, 2, &pods, Tolerance::of(None), Timestamp::UNIX_EPOCH).unwrap();
@@ -68,9 +61,8 @@ fn cpu_from_before_readiness_is_ignored() {
         let used = Usage { cpu_nanocores: 3_000_000_000, memory_bytes: 3 };
         let usage = PodUsage { containers: vec![("c".to_owned(), used)], ..PodUsage::default() };
         let pods = [(object, Some(Measurement { usage, since_ms: since * 1000 }))];
-        let metric: MetricSpec = serde_json::from_value(json!({"type": "Resource", "resource":
-            {"name": resource, "target": {"type": "AverageValue", "averageValue": "1"}}}))
-        .unwrap();
+        let metric: MetricSpec = typed(json!({"type": "Resource", "resource":
+            {"name": resource, "target": {"type": "AverageValue", "averageValue": "1"}}}));
         let proposal = one(&metric, 1, &pods, Tolerance::of(None), at(since + 10));
         proposal.ok().map(|proposal| proposal.replicas)
     };
@@ -88,7 +80,7 @@ fn huge_scale_changes_do_not_overflow() {
     let mut memory = ScalingHistory::default();
     memory.changed(1000, i32::MAX);
     memory.changed(1001, i32::MAX);
-    assert_eq!(replicas(memory.limit(&most, 1, 9, 1002)), 1);
+    assert_eq!(memory.limit(&most, 1, 9, 1002).replicas, 1);
 }
 
 #[test]
@@ -104,25 +96,20 @@ fn missing_metrics_dampen_scaling() {
 }
 
 fn spec(behavior: Value) -> HorizontalPodAutoscalerSpec {
-    serde_json::from_value(json!({"minReplicas": 1, "maxReplicas": 20, "behavior": behavior,
+    typed(json!({"minReplicas": 1, "maxReplicas": 20, "behavior": behavior,
         "scaleTargetRef": {"kind": "Deployment", "name": "web"}}))
-    .unwrap()
-}
-
-fn replicas(limited: LimitedScale) -> i32 {
-    limited.replicas
 }
 
 #[test]
 fn scale_down_respects_stabilization_window() {
     let spec = spec(json!(null));
     let mut memory = ScalingHistory::default();
-    assert_eq!(replicas(memory.limit(&spec, 5, 5, 1000)), 5);
+    assert_eq!(memory.limit(&spec, 5, 5, 1000).replicas, 5);
     let held = memory.limit(&spec, 5, 2, 1100);
     assert_eq!((held.replicas, held.why.unwrap().0), (5, "ScaleDownStabilized"));
-    assert_eq!(replicas(memory.limit(&spec, 5, 3, 1200)), 5);
-    assert_eq!(replicas(memory.limit(&spec, 5, 2, 1301)), 3, "the highest of 300 s");
-    assert_eq!(replicas(memory.limit(&spec, 3, 2, 1501)), 2);
+    assert_eq!(memory.limit(&spec, 5, 3, 1200).replicas, 5);
+    assert_eq!(memory.limit(&spec, 5, 2, 1301).replicas, 3, "the highest of 300 s");
+    assert_eq!(memory.limit(&spec, 3, 2, 1501).replicas, 2);
 }
 
 #[test]
@@ -132,21 +119,21 @@ fn policies_limit_scaling_per_period() {
     let first = memory.limit(&default, 2, 20, 1000);
     assert_eq!((first.replicas, first.why.unwrap().0), (6, "ScaleUpLimit"), "2 + 4 in 15 s");
     memory.changed(1000, 4);
-    assert_eq!(replicas(memory.limit(&default, 6, 20, 1010)), 6, "the period is not over");
-    assert_eq!(replicas(memory.limit(&default, 6, 20, 1016)), 12, "doubled");
+    assert_eq!(memory.limit(&default, 6, 20, 1010).replicas, 6, "the period is not over");
+    assert_eq!(memory.limit(&default, 6, 20, 1016).replicas, 12, "doubled");
     let slow = spec(json!({"scaleDown": {"stabilizationWindowSeconds": 0,
         "policies": [{"type": "Pods", "value": 1, "periodSeconds": 60}]},
         "scaleUp": {"selectPolicy": "Disabled"}}));
     let mut memory = ScalingHistory::default();
-    assert_eq!(replicas(memory.limit(&slow, 8, 2, 1000)), 7);
+    assert_eq!(memory.limit(&slow, 8, 2, 1000).replicas, 7);
     memory.changed(1000, -1);
-    assert_eq!(replicas(memory.limit(&slow, 7, 2, 1030)), 7);
-    assert_eq!(replicas(memory.limit(&slow, 7, 2, 1061)), 6);
-    assert_eq!(replicas(memory.limit(&slow, 6, 12, 1062)), 6, "never up");
+    assert_eq!(memory.limit(&slow, 7, 2, 1030).replicas, 7);
+    assert_eq!(memory.limit(&slow, 7, 2, 1061).replicas, 6);
+    assert_eq!(memory.limit(&slow, 6, 12, 1062).replicas, 6, "never up");
     let tenth = spec(json!({"scaleDown": {"stabilizationWindowSeconds": 0,
         "policies": [{"type": "Percent", "value": 10, "periodSeconds": 60}]}}));
     assert_eq!(
-        replicas(ScalingHistory::default().limit(&tenth, 5, 1, 1000)),
+        ScalingHistory::default().limit(&tenth, 5, 1, 1000).replicas,
         4,
         "half a pod is one"
     );
@@ -226,14 +213,9 @@ async fn scaled_by(kind: &str, mut source: Value) -> (Value, Value) {
     metric[kind.to_lowercase()] = source;
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
     let spec = json!({"scaleTargetRef": target, "maxReplicas": 10, "metrics": [metric]});
-    let created =
-        cluster.add(&kinds::HORIZONTAL_POD_AUTOSCALER, "web", json!({"spec": spec})).await;
-    let controller = Autoscalers::new(cluster.context(), Duration::from_secs(15));
-    controller.reconcile(&key_of(&created)).await.unwrap();
-    cluster.settle().await;
-    let stored = cluster.get(&kinds::HORIZONTAL_POD_AUTOSCALER, "web").unwrap();
-    let conditions = stored["status"]["conditions"].as_array().unwrap();
-    let active = conditions.iter().find(|one| one["type"] == "ScalingActive").unwrap();
+    cluster.add(&kinds::HORIZONTAL_POD_AUTOSCALER, "web", json!({"spec": spec})).await;
+    cluster.resync(&Autoscalers::new(cluster.context(), Duration::from_secs(15))).await;
+    let active = cluster.condition(&kinds::HORIZONTAL_POD_AUTOSCALER, "web", "ScalingActive");
     let deployment = cluster.get(&kinds::DEPLOYMENT, "web").unwrap();
     (deployment["spec"]["replicas"].clone(), active["reason"].clone())
 }

@@ -59,6 +59,7 @@ struct ScaleTarget {
 }
 
 /// The result of evaluating all metrics of an HPA.
+#[derive(Default)]
 struct MetricsReading {
     proposal: Option<i32>,
     /// Describes the metric that proposed the most replicas.
@@ -142,12 +143,7 @@ impl Autoscalers {
             tolerance: Tolerance::of(autoscaler.spec.behavior.as_ref()),
         };
         let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
-        let mut reading = MetricsReading {
-            proposal: None,
-            metric: String::new(),
-            statuses: Vec::new(),
-            failure: None,
-        };
+        let mut reading = MetricsReading::default();
         for metric in autoscaler.spec.metrics.as_deref().unwrap_or_default() {
             let measured = tokio::time::timeout_at(deadline, measure(metric, &adapter)).await;
             match measured.unwrap_or_else(|_| Err("the metrics adapter timed out".into())) {
@@ -467,11 +463,7 @@ impl Controller for Autoscalers {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let found = self.context.get::<HorizontalPodAutoscaler>(&key.namespace, &key.name);
-        let Some(autoscaler) = found else { return Ok(Requeue::Done) };
-        if autoscaler.metadata.deletion_timestamp.is_some() {
-            return Ok(Requeue::Done);
-        }
+        let Some(autoscaler) = self.context.live(key) else { return Ok(Requeue::Done) };
         let status = self.advance(key, &autoscaler, quorate_objects::time::timestamp()).await?;
         if autoscaler.status.as_ref() != Some(&status) {
             let mut updated = HorizontalPodAutoscaler::clone(&autoscaler);

@@ -1,22 +1,8 @@
-use quorate_objects::{Kind, kinds};
-use quorate_registry::{Consistency, DeleteOptions};
-use serde_json::{Value, json};
+use quorate_objects::kinds;
+use serde_json::json;
 
 use super::{IpAddresses, ServiceCidrs};
 use crate::fake::Cluster;
-use crate::framework::Controller;
-
-async fn resync(cluster: &Cluster, controller: &dyn Controller) {
-    cluster.registry.sync_cache(Consistency::Linearizable).await.unwrap();
-    for key in controller.all_keys() {
-        controller.reconcile(&key).await.unwrap();
-        cluster.registry.sync_cache(Consistency::Linearizable).await.unwrap();
-    }
-}
-
-fn get(cluster: &Cluster, kind: &'static Kind, name: &str) -> Value {
-    cluster.registry.cache().get(kind, "", name).map_or(Value::Null, |object| object.value())
-}
 
 #[tokio::test]
 async fn only_the_clusters_service_cidr_is_ready() {
@@ -26,10 +12,10 @@ async fn only_the_clusters_service_cidr_is_ready() {
     }
     let controller = ServiceCidrs { context: cluster.context() };
     for _ in 0..2 {
-        resync(&cluster, &controller).await;
+        cluster.resync(&controller).await;
     }
     let [own, extra] =
-        ["kubernetes", "extra"].map(|name| get(&cluster, &kinds::SERVICE_CIDR, name));
+        ["kubernetes", "extra"].map(|name| cluster.get(&kinds::SERVICE_CIDR, name).unwrap());
     assert_eq!(own["spec"]["cidrs"], json!(["10.208.0.0/16"]));
     assert_eq!(own["status"]["conditions"][0]["status"], "True");
     assert_eq!(extra["status"]["conditions"][0]["reason"], "NotSupported");
@@ -46,14 +32,14 @@ async fn each_cluster_ip_has_an_ip_address_while_it_is_allocated() {
     let spec = json!({"clusterIP": allocated, "ports": [{"port": 80}]});
     cluster.add(&kinds::SERVICE, "web", json!({"spec": spec})).await;
     let controller = IpAddresses { context: cluster.context() };
-    let address = |ip: &str| get(&cluster, &kinds::IP_ADDRESS, ip);
-    resync(&cluster, &controller).await;
+    let address = |ip: &str| cluster.get(&kinds::IP_ADDRESS, ip).unwrap_or_default();
+    cluster.resync(&controller).await;
     let published = address(allocated);
     assert_eq!(published["spec"]["parentRef"]["name"], "web");
-    resync(&cluster, &controller).await;
+    cluster.resync(&controller).await;
     assert_eq!(address(allocated), published);
 
-    cluster.delete(&kinds::SERVICE, "web", DeleteOptions::default()).await;
-    resync(&cluster, &controller).await;
+    cluster.remove(&kinds::SERVICE, "web").await;
+    cluster.resync(&controller).await;
     assert!(address(allocated).is_null() && !address(foreign).is_null());
 }

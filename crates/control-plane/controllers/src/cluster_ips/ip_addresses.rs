@@ -83,7 +83,7 @@ impl Controller for IpAddresses {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         if *key.kind == kinds::SERVICE {
             self.publish(key).await?;
-        } else if let Some(address) = self.context.get::<IPAddress>("", &key.name)
+        } else if let Some(address) = self.context.find::<IPAddress>(key)
             && self.is_stale(&address)
         {
             self.remove(&address).await?;

@@ -40,7 +40,7 @@ impl Controller for ServiceCidrs {
         let cidr = self.context.registry().service_cidr().await?.to_string();
         let spec = Some(ServiceCIDRSpec { cidrs: Some(vec![cidr.clone()]) });
         let is_default = key.name == DEFAULT;
-        match self.context.get::<ServiceCIDR>("", &key.name) {
+        match self.context.find::<ServiceCIDR>(key) {
             None if is_default => {
                 let metadata =
                     ObjectMeta { name: Some(DEFAULT.to_owned()), ..ObjectMeta::default() };

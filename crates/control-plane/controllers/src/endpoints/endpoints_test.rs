@@ -1,28 +1,25 @@
 use serde_json::json;
 
 use super::*;
+use crate::fake::typed;
 
 fn service(target: serde_json::Value) -> Service {
-    serde_json::from_value(json!({
+    typed(json!({
         "metadata": {"name": "web", "namespace": "default", "uid": "12345678-0"},
         "spec": {"ports": [{"name": "http", "port": 80, "targetPort": target}]},
     }))
-    .unwrap()
 }
 
 fn pod(name: &str, port: i32, ready: bool) -> Arc<Pod> {
     let status = if ready { "True" } else { "False" };
-    Arc::new(
-        serde_json::from_value(json!({
-            "metadata": {"name": name, "namespace": "default", "uid": name},
-            "spec": {"nodeName": "n1", "containers": [
-                {"name": "c", "ports": [{"name": "web", "containerPort": port}]},
-            ]},
-            "status": {"podIP": format!("10.0.0.{port}"), "phase": "Running",
-                       "conditions": [{"type": "Ready", "status": status}]},
-        }))
-        .unwrap(),
-    )
+    Arc::new(typed(json!({
+        "metadata": {"name": name, "namespace": "default", "uid": name},
+        "spec": {"nodeName": "n1", "containers": [
+            {"name": "c", "ports": [{"name": "web", "containerPort": port}]},
+        ]},
+        "status": {"podIP": format!("10.0.0.{port}"), "phase": "Running",
+                   "conditions": [{"type": "Ready", "status": status}]},
+    })))
 }
 
 fn shape(slices: &[EndpointSlice]) -> Vec<(Option<i32>, usize)> {

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use quorate_objects::kinds;
-use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
 use super::SERVICE_NAME;
@@ -36,7 +35,7 @@ async fn empty_endpoints_come_and_go_with_service() {
     let endpoints = |c: &Cluster| c.get(&kinds::ENDPOINTS, "web");
     cluster.until("both exist", |c| endpoints(c).is_some() && slices(c) == json!([[[], []]])).await;
     assert!(endpoints(&cluster).unwrap()["subsets"][0].is_null());
-    cluster.delete(&kinds::SERVICE, "web", DeleteOptions::default()).await;
+    cluster.remove(&kinds::SERVICE, "web").await;
     cluster.until("both are gone", |c| endpoints(c).is_none() && slices(c) == json!([])).await;
     leader.stop().await.unwrap();
 }
@@ -49,7 +48,7 @@ async fn mirror_follows_create_update_and_delete() {
     cluster.until("it is mirrored", |c| slices(c) == json!([[[80], [["10.1.2.3"]]]])).await;
     cluster.change(&kinds::ENDPOINTS, "web", |value| value["subsets"] = subsets("10.2.3.4")).await;
     cluster.until("the slice follows", |c| slices(c) == json!([[[80], [["10.2.3.4"]]]])).await;
-    cluster.delete(&kinds::ENDPOINTS, "web", DeleteOptions::default()).await;
+    cluster.remove(&kinds::ENDPOINTS, "web").await;
     cluster.until("the slice is gone", |c| slices(c) == json!([])).await;
     leader.stop().await.unwrap();
 }

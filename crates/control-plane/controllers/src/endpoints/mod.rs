@@ -17,11 +17,11 @@ use k8s_openapi::api::core::v1::{
     Endpoints as Addresses, Node, ObjectReference, Pod, Service, ServicePort,
 };
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
 use quorate_objects::{Selector, kinds, names, pod};
-use quorate_registry::{Object, ObjectEvent, Propagation};
+use quorate_registry::{Object, ObjectEvent};
 
 use self::readiness::NodeState;
 use self::selectors::SelectorIndex;
@@ -85,7 +85,7 @@ impl Endpoints {
         key.namespace == "default"
             && key.name == "kubernetes"
             && (present.iter().any(|slice| slice.metadata.name.as_ref() == Some(&key.name))
-                || self.context.get::<EndpointSlice>(&key.namespace, &key.name).is_none())
+                || self.context.find::<EndpointSlice>(key).is_none())
     }
 
     /// Updates slices in place and deletes last, so a new manager or name interrupts no traffic.
@@ -112,8 +112,7 @@ impl Endpoints {
             }
         }
         for old in present.into_values() {
-            let kind = &kinds::ENDPOINT_SLICE;
-            self.context.delete(kind, &old.metadata, None, Propagation::Background).await?;
+            self.context.remove(&kinds::ENDPOINT_SLICE, &old.metadata).await?;
         }
         Ok(())
     }
@@ -208,14 +207,7 @@ fn slice(
             }),
             namespace: meta.namespace.clone(),
             labels: Some(labels),
-            owner_references: Some(vec![OwnerReference {
-                api_version: "v1".to_owned(),
-                kind: "Service".to_owned(),
-                name,
-                uid,
-                controller: Some(true),
-                block_owner_deletion: Some(true),
-            }]),
+            owner_references: Some(vec![pod::controller_reference(service)]),
             ..ObjectMeta::default()
         },
     }
@@ -288,12 +280,10 @@ impl Controller for Endpoints {
         }
         if *object.kind == kinds::ENDPOINT_SLICE {
             let ours = is_ours(Some(object.labels()));
-            let name = object.labels().get(SERVICE_NAME).filter(|_| ours).cloned();
-            let namespace = object.namespace().to_owned();
-            return name
-                .map(|name| Key { kind: &kinds::SERVICE, namespace, name })
-                .into_iter()
-                .collect();
+            let name = object.labels().get(SERVICE_NAME).filter(|_| ours);
+            return Vec::from_iter(
+                name.map(|name| Key::new(&kinds::SERVICE, object.namespace(), name)),
+            );
         }
         if *object.kind != kinds::NODE {
             return Vec::new();
@@ -307,8 +297,7 @@ impl Controller for Endpoints {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let service = self.context.get::<Service>(&key.namespace, &key.name);
-        let service = service.filter(|service| service.metadata.deletion_timestamp.is_none());
+        let service = self.context.live::<Service>(key);
         // Before the pods are read, so that any later change of them triggers this Service.
         self.selectors.lock().set(key, service.as_deref().and_then(selector_of));
         let Some(service) = service else {
@@ -319,7 +308,7 @@ impl Controller for Endpoints {
         present.retain(|slice| is_ours(slice.metadata.labels.as_ref()));
         let Some(selector) = selector_of(&service).map(Selector::from_map) else {
             // Without a selector, users supply the backends, as Endpoints or as their own slices.
-            let given = self.context.get::<Addresses>(&key.namespace, &key.name);
+            let given = self.context.find::<Addresses>(key);
             let given = given.filter(|given| !mirror::is_ours(given));
             let mut wanted =
                 given.map(|given| mirror::slices(&service, &given)).unwrap_or_default();

@@ -68,6 +68,18 @@ impl Context {
         decoded(&self.registry.cache().get(T::kind(), namespace, name)?)
     }
 
+    /// [`Context::get`] for the object of a key.
+    #[must_use]
+    pub fn find<T: Typed>(&self, key: &Key) -> Option<Arc<T>> {
+        self.get(&key.namespace, &key.name)
+    }
+
+    /// [`Context::find`], unless the object is being deleted.
+    #[must_use]
+    pub fn live<T: Typed>(&self, key: &Key) -> Option<Arc<T>> {
+        self.find::<T>(key).filter(|object| object.metadata().deletion_timestamp.is_none())
+    }
+
     /// Checks that `owner` may still gain dependents. Call it after reading them: one that a deletion
     /// has just orphaned would otherwise get its reference back, and be garbage-collected.
     ///
@@ -112,6 +124,14 @@ impl Context {
         self.owned_in(namespace, owner.uid.as_deref().unwrap_or_default())
     }
 
+    /// The dependents that have `owner` as their controller.
+    pub(crate) fn controlled<T: Typed>(&self, owner: &ObjectMeta) -> Vec<Arc<T>> {
+        let uid = owner.uid.as_deref().unwrap_or_default();
+        let mut all = self.owned::<T>(owner);
+        all.retain(|one| pod::controller_of(one.metadata()).is_some_and(|of| of.uid == uid));
+        all
+    }
+
     /// [`Context::owned`] for the owner with `uid` in `namespace`.
     #[must_use]
     pub fn owned_in<T: Typed>(&self, namespace: &str, uid: &str) -> Vec<Arc<T>> {
@@ -153,7 +173,7 @@ impl Context {
     /// # Errors
     /// If the registry fails the write.
     pub async fn create<T: Typed>(&self, object: &T) -> Result<Arc<Object>, ControllerError> {
-        let mut value = value_of(object)?;
+        let mut value = object.to_value()?;
         let meta = &value["metadata"];
         if meta["name"].as_str().is_none_or(str::is_empty) {
             let prefix = meta["generateName"].as_str().unwrap_or_default();
@@ -183,7 +203,7 @@ impl Context {
     /// # Errors
     /// If the registry fails the write.
     pub async fn update<T: Typed>(&self, object: &T) -> Result<Arc<Object>, ControllerError> {
-        self.update_value(value_of(object)?).await
+        self.update_value(object.to_value()?).await
     }
 
     /// [`Context::update`] for an untyped object.
@@ -203,7 +223,7 @@ impl Context {
         &self,
         object: &T,
     ) -> Result<Arc<Object>, ControllerError> {
-        let result = self.registry.update_status(value_of(object)?, &self.options()).await;
+        let result = self.registry.update_status(object.to_value()?, &self.options()).await;
         self.noted(result)
     }
 
@@ -255,19 +275,19 @@ impl Context {
         }
     }
 
+    /// [`Context::delete`] with the default grace period, leaving dependents to the garbage collector.
+    pub(crate) async fn remove(
+        &self,
+        kind: &'static Kind,
+        meta: &ObjectMeta,
+    ) -> Result<(), ControllerError> {
+        self.delete(kind, meta, None, Propagation::Background).await
+    }
+
     /// Records a Kubernetes Event about an object.
     pub fn event<T: Typed>(&self, about: &T, event_type: EventType, reason: &str, message: &str) {
-        let meta = about.metadata();
-        let object = ObjectReference {
-            api_version: Some(T::kind().api_version()),
-            kind: Some(T::kind().kind.to_owned()),
-            namespace: meta.namespace.clone(),
-            name: meta.name.clone(),
-            uid: meta.uid.clone(),
-            ..ObjectReference::default()
-        };
         self.registry.events().record(EventRecord {
-            object,
+            object: reference_to(about),
             event_type,
             reason: reason.to_owned(),
             message: message.to_owned(),
@@ -301,10 +321,18 @@ impl Context {
 
 #[must_use]
 pub fn key_of(object: &Object) -> Key {
-    Key {
-        kind: object.kind,
-        namespace: object.namespace().to_owned(),
-        name: object.name().to_owned(),
+    Key::new(object.kind, object.namespace(), object.name())
+}
+
+pub(crate) fn reference_to<T: Typed>(object: &T) -> ObjectReference {
+    let meta = object.metadata();
+    ObjectReference {
+        api_version: Some(T::kind().api_version()),
+        kind: Some(T::kind().kind.to_owned()),
+        namespace: meta.namespace.clone(),
+        name: meta.name.clone(),
+        uid: meta.uid.clone(),
+        ..ObjectReference::default()
     }
 }
 
@@ -320,17 +348,10 @@ pub fn controller_key(kind: &'static Kind, meta: &ObjectMeta) -> Option<Key> {
 }
 
 fn decoded<T: Typed>(object: &Arc<Object>) -> Option<Arc<T>> {
-    match object.typed::<T>() {
-        Ok(typed) => Some(typed),
-        Err(error) => {
-            tracing::error!(?object, %error, "failed to decode cached object");
-            None
-        }
-    }
-}
-
-fn value_of<T: Typed>(object: &T) -> Result<Value, ControllerError> {
-    Ok(object.to_value()?)
+    let typed = object.typed::<T>();
+    typed
+        .inspect_err(|error| tracing::error!(?object, %error, "failed to decode cached object"))
+        .ok()
 }
 
 fn generated_name(prefix: &str) -> String {

@@ -130,13 +130,9 @@ impl State {
     }
 
     fn take(&mut self, now: Instant) -> Option<Key> {
-        while let Some((at, _)) = self.later.first_key_value() {
-            if at.0 > now {
-                break;
-            }
-            if let Some((_, key)) = self.later.pop_first() {
-                self.add(key);
-            }
+        while let Some(due) = self.later.first_entry().filter(|first| first.key().0 <= now) {
+            let key = due.remove();
+            self.add(key);
         }
         let (key, since) = self.ready.pop_front()?;
         self.counters.waited.observe(now.saturating_duration_since(since));

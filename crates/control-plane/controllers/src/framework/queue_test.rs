@@ -25,11 +25,16 @@ async fn deduplicates_and_serializes_keys() {
     assert_eq!(now_or_never(&queue), None);
 }
 
+/// A queue with the key `a`, and the present time.
+fn with_key() -> (WorkQueue, Instant) {
+    let queue = WorkQueue::default();
+    queue.add(key("a"));
+    (queue, Instant::now())
+}
+
 #[test]
 fn backoff_grows_and_resets_on_success() {
-    let queue = WorkQueue::default();
-    let mut now = Instant::now();
-    queue.add(key("a"));
+    let (queue, mut now) = with_key();
     let take = |now| queue.state.lock().take(now);
     for expected in [20, 40, 80, 160, 320, 640, 1_280, 2_560, 5_120, 10_000, 10_000] {
         let wait = Duration::from_millis(expected);
@@ -45,9 +50,7 @@ fn backoff_grows_and_resets_on_success() {
 
 #[test]
 fn earliest_requeue_time_wins() {
-    let queue = WorkQueue::default();
-    let now = Instant::now();
-    queue.add(key("a"));
+    let (queue, now) = with_key();
     let take = |now| queue.state.lock().take(now);
     queue.done_at(&take(now).unwrap(), Some(Duration::from_secs(10)), now);
     queue.state.lock().add_at(key("a"), now + Duration::from_secs(60));
@@ -59,9 +62,7 @@ fn earliest_requeue_time_wins() {
 /// A Job's deadline can be arbitrarily far in the future.
 #[test]
 fn requeue_delay_is_capped() {
-    let queue = WorkQueue::default();
-    let now = Instant::now();
-    queue.add(key("a"));
+    let (queue, now) = with_key();
     let take = |now| queue.state.lock().take(now);
     queue.done_at(&take(now).unwrap(), Some(Duration::MAX), now);
     assert_eq!(take(now + WAIT_LONGEST - Duration::from_secs(1)), None);

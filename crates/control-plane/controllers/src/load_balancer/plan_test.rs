@@ -36,6 +36,13 @@ impl Cluster {
         }
     }
 
+    /// With `count` Services that ask for nothing special.
+    fn with_services(addresses: Option<&str>, count: usize) -> Self {
+        let mut cluster = Self::new(addresses);
+        (0..count).for_each(|_| cluster.add(json!({})));
+        cluster
+    }
+
     fn add(&mut self, mut spec: Value) {
         spec["type"] = json!("LoadBalancer");
         spec["ports"] = json!([{"port": 80}]);
@@ -75,10 +82,7 @@ fn summary(service: &Service) -> String {
 
 #[test]
 fn spreads_addresses_until_pool_is_exhausted() {
-    let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.11"));
-    for _ in 0..3 {
-        cluster.add(json!({}));
-    }
+    let mut cluster = Cluster::with_services(Some("192.0.2.10-192.0.2.11"), 3);
     let first = cluster.step();
     assert_eq!(first, ["10 n1 FloatingAddress", "11 n2 FloatingAddress", "PoolExhausted"]);
     assert_eq!(cluster.step(), first);
@@ -90,8 +94,7 @@ fn spreads_addresses_until_pool_is_exhausted() {
 
 #[test]
 fn address_fails_over_only_to_ready_node() {
-    let mut cluster = Cluster::new(Some("192.0.2.10"));
-    cluster.add(json!({}));
+    let mut cluster = Cluster::with_services(Some("192.0.2.10"), 1);
     assert_eq!(cluster.step(), ["10 n1 FloatingAddress"]);
     for (n1, n2, expected) in [
         ("Unknown", "Unknown", "10 n1 NoNodes"),
@@ -107,8 +110,7 @@ fn address_fails_over_only_to_ready_node() {
 
 #[test]
 fn a_node_with_an_unresponsive_runtime_keeps_its_ports() {
-    let mut cluster = Cluster::new(None);
-    cluster.add(json!({}));
+    let mut cluster = Cluster::with_services(None, 1);
     let both = cluster.step();
     cluster.nodes[0] = test_node(1, "False");
     assert_ne!(cluster.step(), both);
@@ -120,19 +122,13 @@ fn a_node_with_an_unresponsive_runtime_keeps_its_ports() {
 #[test]
 fn only_eligible_nodes_announce() {
     for obstacle in [EXCLUDED, HOLLOW, "no feature", "no endpoint"] {
-        let mut cluster = Cluster::new(Some("192.0.2.10"));
-        cluster.add(json!({}));
+        let mut cluster = Cluster::with_services(Some("192.0.2.10"), 1);
         assert_eq!(cluster.step(), ["10 n1 FloatingAddress"]);
+        let n1 = Arc::make_mut(&mut cluster.nodes[0]);
         match obstacle {
             "no endpoint" => cluster.spec(0).external_traffic_policy = Some("Local".to_owned()),
-            "no feature" => {
-                Arc::make_mut(&mut cluster.nodes[0]).status.as_mut().unwrap().declared_features =
-                    None
-            }
-            label => {
-                let labels = [(label.to_owned(), "true".to_owned())].into();
-                Arc::make_mut(&mut cluster.nodes[0]).metadata.labels = Some(labels);
-            }
+            "no feature" => n1.status.as_mut().unwrap().declared_features = None,
+            label => n1.metadata.labels = Some([(label.to_owned(), "true".to_owned())].into()),
         }
         assert_eq!(cluster.step(), ["10 n2 FloatingAddress"], "{obstacle}");
     }
@@ -140,8 +136,7 @@ fn only_eligible_nodes_announce() {
 
 #[test]
 fn requested_address_must_be_free_in_pool() {
-    let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.12"));
-    cluster.add(json!({}));
+    let mut cluster = Cluster::with_services(Some("192.0.2.10-192.0.2.12"), 1);
     for ip in ["192.0.2.10", "192.0.2.10", "192.0.2.99", "nonsense"] {
         cluster.add(json!({"loadBalancerIP": ip}));
     }
@@ -160,9 +155,7 @@ fn requested_address_must_be_free_in_pool() {
 
 #[test]
 fn pool_changes_keep_assigned_addresses() {
-    let mut cluster = Cluster::new(None);
-    cluster.add(json!({}));
-    cluster.add(json!({}));
+    let mut cluster = Cluster::with_services(None, 2);
     assert_eq!(cluster.step(), ["1 2 NodeAddresses", "PortConflict"]);
     for (addresses, expected) in [
         (Some("192.0.2.10"), ["1 2 NodeAddresses", "10 n1 FloatingAddress"]),
@@ -194,8 +187,7 @@ fn skips_addresses_in_use_or_in_flight() {
 
 #[test]
 fn releases_address_of_joining_machine() {
-    let mut cluster = Cluster::new(Some("192.0.2.10"));
-    cluster.add(json!({}));
+    let mut cluster = Cluster::with_services(Some("192.0.2.10"), 1);
     cluster.step();
     cluster.machines.insert(Ipv4Addr::new(192, 0, 2, 10));
     cluster.pool = Some(Err("overlaps a node".to_owned()));
@@ -204,8 +196,7 @@ fn releases_address_of_joining_machine() {
 
 #[test]
 fn shutting_down_announcer_drains_connections() {
-    let mut cluster = Cluster::new(Some("192.0.2.100-192.0.2.101"));
-    cluster.add(json!({}));
+    let mut cluster = Cluster::with_services(Some("192.0.2.100-192.0.2.101"), 1);
     cluster.step();
     assert_eq!(announcer(&cluster.services[0]), Some("n1"));
     let mut stopping = Node::clone(&test_node(1, "False"));

@@ -85,16 +85,11 @@ pub fn with_summary(service: &Service, outcome: Option<&Outcome>, summary: &str)
             ips.iter().map(|ip| entry(ip.clone(), "Proxy")).collect()
         }
         Some(Addresses::Floating { ip, node, draining }) => {
-            conditions.push(match node {
-                Some(node) => next_condition(service, ANNOUNCED, true, "AnnouncedByNode", node),
-                None => next_condition(
-                    service,
-                    ANNOUNCED,
-                    false,
-                    NO_NODES,
-                    "no node announces the address",
-                ),
-            });
+            let (reason, message) = match node {
+                Some(node) => ("AnnouncedByNode", node.as_str()),
+                None => (NO_NODES, "no node announces the address"),
+            };
+            conditions.push(next_condition(service, ANNOUNCED, node.is_some(), reason, message));
             let drains =
                 |node: &String| next_condition(service, DRAINING, true, "NodeShutdown", node);
             conditions.extend(draining.as_ref().map(drains));

@@ -73,8 +73,7 @@ impl Controller for Slow {
 }
 
 async fn create(cluster: &Cluster, name: &str) {
-    let meta = json!({"name": name, "namespace": "default"});
-    cluster.create(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})).await;
+    cluster.add(&kinds::CONFIG_MAP, name, json!({})).await;
 }
 
 /// Covers both the events lost in the watch gap and those that arrive after the resync has listed
@@ -107,11 +106,9 @@ async fn watch_gap_resync_loses_no_events() {
     for number in 0..3 * RING {
         create(&cluster, &format!("missed-{number}")).await;
     }
-    cluster.settle().await;
     slow.dispatching.set(false);
     cluster.until("the second pass", |_| passes(2)).await;
     create(&cluster, "late").await;
-    cluster.settle().await;
     slow.passing.set(false);
     cluster.until("the late one is seen", |_| seen("late")).await;
     let missed = |number: usize| seen(&format!("missed-{number}"));

@@ -3,12 +3,13 @@ use std::collections::{HashMap, HashSet};
 use proptest::prelude::*;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{kinds, pod};
-use quorate_registry::{DeleteOptions, Object, Propagation};
+use quorate_registry::{Object, Propagation};
 use quorate_store::Store as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::{Cluster, WAIT_TIMEOUT, deployment, options};
+use crate::fake::{Cluster, WAIT_TIMEOUT, deployment, image, options};
+use crate::workloads::deployment::TEST_REVISION;
 
 fn on_node(cluster: &Cluster, node: &str) -> usize {
     cluster.active().iter().filter(|p| pod::node_name(p) == Some(node)).count()
@@ -21,14 +22,9 @@ async fn deployment_runs_and_scales() {
     cluster.until("four pods are ready", |c| c.ready() == 4).await;
     assert_eq!(on_node(&cluster, "n1"), 2, "they are spread");
     cluster.scale("web", 1).await;
-    let all = |c: &Cluster| c.registry.cache().list(&kinds::POD, None).len();
-    cluster.until("one is left", |c| all(c) == 1).await;
-    cluster
-        .until("the status says so", |c| {
-            let web = c.get(&kinds::DEPLOYMENT, "web").unwrap();
-            web["status"]["availableReplicas"] == json!(1) && web["status"]["replicas"] == json!(1)
-        })
-        .await;
+    cluster.until("one is left", |c| c.list(&kinds::POD).len() == 1).await;
+    let is_one = |status: Value| status["availableReplicas"] == 1 && status["replicas"] == 1;
+    cluster.until("the status says so", |c| is_one(c.status(&kinds::DEPLOYMENT, "web"))).await;
     leader.stop().await.unwrap();
 }
 
@@ -39,15 +35,12 @@ async fn rollout_respects_surge_and_unavailable_limits() {
     web["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 1}});
     cluster.create(web).await;
     cluster.until("it is ready", |c| c.ready() == 4).await;
-    let mut watcher = cluster
-        .registry
-        .watch(Some(&kinds::POD), None, Selector::everything(), cluster.registry.cache().revision())
-        .unwrap();
+    let (registry, all) = (&cluster.registry, Selector::everything());
+    let mut watcher =
+        registry.watch(Some(&kinds::POD), None, all, registry.cache().revision()).unwrap();
     let mut pods: HashMap<_, _> =
         cluster.active().into_iter().map(|p| (p.metadata.name.clone(), p)).collect();
     cluster.set_image(&kinds::DEPLOYMENT, "web", "b").await;
-    let image =
-        |p: &k8s_openapi::api::core::v1::Pod| p.spec.as_ref().unwrap().containers[0].image.clone();
     let observe = async {
         // Check every intermediate state of the store.
         loop {
@@ -64,27 +57,22 @@ async fn rollout_respects_surge_and_unavailable_limits() {
             let ready = active.iter().filter(|p| pod::is_ready(p)).count();
             assert!(active.len() <= 5, "maxSurge: {} pods", active.len());
             assert!(ready >= 3, "maxUnavailable: {ready} pods are ready");
-            if ready == 4 && active.iter().all(|p| image(p).as_deref() == Some("b")) {
+            if ready == 4 && active.iter().all(|p| image(p) == "b") {
                 return;
             }
         }
     };
     tokio::time::timeout(WAIT_TIMEOUT, observe).await.unwrap();
-    let revision = |c: &Cluster| {
-        c.get(&kinds::DEPLOYMENT, "web").unwrap()["metadata"]["annotations"]
-            [crate::workloads::deployment::TEST_REVISION]
-            .as_str()
-            .map(str::to_owned)
+    let revision = || {
+        cluster.get(&kinds::DEPLOYMENT, "web").unwrap()["metadata"]["annotations"][TEST_REVISION]
+            .clone()
     };
-    assert_eq!(revision(&cluster).as_deref(), Some("2"));
+    assert_eq!(revision(), "2");
     // Rolling back to the old template reuses its ReplicaSet.
     cluster.set_image(&kinds::DEPLOYMENT, "web", "a").await;
-    cluster
-        .until("it is rolled back", |c| {
-            c.ready() == 4 && c.active().iter().all(|p| image(p).as_deref() == Some("a"))
-        })
-        .await;
-    assert_eq!(revision(&cluster).as_deref(), Some("3"));
+    let is_back = |c: &Cluster| c.ready() == 4 && c.active().iter().all(|p| image(p) == "a");
+    cluster.until("it is rolled back", is_back).await;
+    assert_eq!(revision(), "3");
     assert_eq!(cluster.registry.cache().list(&kinds::REPLICA_SET, None).len(), 2);
     leader.stop().await.unwrap();
 }
@@ -112,13 +100,11 @@ async fn replaces_pods_of_dead_node_until_recovery() {
     assert_eq!(deleting.len(), 2, "the objects stay until the agent has its say");
     cluster.silence(&["n2"], false);
     cluster.until("the old ones are gone", |c| c.registry.cache().pods_on("n2").is_empty()).await;
-    cluster
-        .until("n2 is ready and has no taints", |c| {
-            let node = c.registry.cache().get(&kinds::NODE, "", "n2").unwrap().value();
-            let taints = node["spec"]["taints"].as_array().is_none_or(Vec::is_empty);
-            taints && node["status"]["conditions"][0]["status"] == json!("True")
-        })
-        .await;
+    let is_usable = |c: &Cluster| {
+        c.get(&kinds::NODE, "n2").unwrap()["spec"]["taints"][0].is_null()
+            && c.condition(&kinds::NODE, "n2", "Ready")["status"] == "True"
+    };
+    cluster.until("n2 is ready and has no taints", is_usable).await;
     leader.stop().await.unwrap();
 }
 
@@ -156,12 +142,9 @@ async fn pods_on_unreachable_node_are_unavailable() {
     let budget = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": "web"}}});
     cluster.add(&kinds::POD_DISRUPTION_BUDGET, "web", json!({"spec": budget})).await;
     cluster.until("it is ready", |c| c.ready() == 4 && on_node(c, "n2") == 2).await;
-    let told = |c: &Cluster, kind, field: &str, number: i32| {
-        c.get(kind, "web").unwrap_or_default()["status"][field] == json!(number)
-    };
     let available = |c: &Cluster, pods: i32, allowed: i32| {
-        told(c, &kinds::DEPLOYMENT, "availableReplicas", pods)
-            && told(c, &kinds::POD_DISRUPTION_BUDGET, "disruptionsAllowed", allowed)
+        c.status(&kinds::DEPLOYMENT, "web")["availableReplicas"] == pods
+            && c.status(&kinds::POD_DISRUPTION_BUDGET, "web")["disruptionsAllowed"] == allowed
     };
     cluster.until("two may go", |c| available(c, 4, 2)).await;
     let before: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
@@ -195,20 +178,16 @@ async fn mass_outage_evicts_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deletion_follows_propagation_policy() {
     let (cluster, leader) = Cluster::running(1).await;
-    let count = |c: &Cluster, kind| c.registry.cache().list(kind, Some("default")).len();
+    let counts = |c: &Cluster| {
+        [&kinds::DEPLOYMENT, &kinds::REPLICA_SET, &kinds::POD].map(|kind| c.list(kind).len())
+    };
     for (propagation, left) in
         [(Propagation::Background, 0), (Propagation::Foreground, 0), (Propagation::Orphan, 1)]
     {
         cluster.create(deployment("web", 2, "a")).await;
         cluster.until("it is ready", |c| c.ready() == 2).await;
         cluster.delete_with(&kinds::DEPLOYMENT, "web", propagation).await;
-        cluster
-            .until(&format!("{propagation:?} is done"), |c| {
-                count(c, &kinds::DEPLOYMENT) == 0
-                    && count(c, &kinds::REPLICA_SET) == left
-                    && count(c, &kinds::POD) == 2 * left
-            })
-            .await;
+        cluster.until(&format!("{propagation:?}"), |c| counts(c) == [0, left, 2 * left]).await;
     }
     leader.stop().await.unwrap();
 }
@@ -220,9 +199,8 @@ async fn owned(cluster: &Cluster, name: &str, owners: &[(&str, &Object, bool)]) 
             "uid": owner.uid(), "blockOwnerDeletion": blocks})
     };
     let references: Vec<_> = owners.iter().map(reference).collect();
-    cluster
-        .add(&kinds::CONFIG_MAP, name, json!({"metadata": {"ownerReferences": references}}))
-        .await
+    let metadata = json!({"ownerReferences": references});
+    cluster.add(&kinds::CONFIG_MAP, name, json!({"metadata": metadata})).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -236,7 +214,7 @@ async fn shared_dependent_does_not_block_foreground_deletion() {
     let left = cluster.get(&kinds::CONFIG_MAP, "c").unwrap()["metadata"]["ownerReferences"].clone();
     let left: Vec<_> = left.as_array().unwrap().iter().map(|one| &one["uid"]).collect();
     assert_eq!(left, [b.uid()]);
-    cluster.delete(&kinds::CONFIG_MAP, "b", DeleteOptions::default()).await;
+    cluster.remove(&kinds::CONFIG_MAP, "b").await;
     cluster.until("with its last owner it goes", |c| gone(c, "c")).await;
     leader.stop().await.unwrap();
 }
@@ -251,21 +229,15 @@ async fn cluster_scoped_object_ignores_namespaced_owner() {
         "uid": owner.uid(), "blockOwnerDeletion": true});
     let role = json!({"metadata": {"ownerReferences": [reference]}, "rules": []});
     cluster.add(&kinds::CLUSTER_ROLE, "wide", role).await;
-    let told = |c: &Cluster| {
-        let mut events = c.list(&kinds::EVENT).into_iter();
-        events.any(|event| {
-            let about = &event["involvedObject"];
-            about["name"] == "wide" && event["reason"] == "OwnerRefInvalidNamespace"
-        })
+    let warns = |event: &Value| {
+        event["involvedObject"]["name"] == "wide" && event["reason"] == "OwnerRefInvalidNamespace"
     };
-    cluster.until("it is told", told).await;
+    cluster.until("it is told", |c| c.list(&kinds::EVENT).iter().any(warns)).await;
     cluster.delete_with(&kinds::CONFIG_MAP, "owner", Propagation::Foreground).await;
     cluster.until("it is gone", |c| c.get(&kinds::CONFIG_MAP, "owner").is_none()).await;
     // Once this later dependent is collected, the ClusterRole has been processed too.
-    let next = owned(&cluster, "next", &[("v1", &owner, false)]).await;
-    cluster
-        .until("a real dependent goes", |c| c.get(&kinds::CONFIG_MAP, next.name()).is_none())
-        .await;
+    owned(&cluster, "next", &[("v1", &owner, false)]).await;
+    cluster.until("a real dependent goes", |c| c.get(&kinds::CONFIG_MAP, "next").is_none()).await;
     assert!(cluster.get(&kinds::CLUSTER_ROLE, "wide").is_some());
     leader.stop().await.unwrap();
 }
@@ -290,10 +262,9 @@ async fn owner_reference_resolves_in_any_version() {
     owned(&cluster, "dependent", &[(&other, &owner, true)]).await;
     cluster.delete_with(owner.kind, "owner", Propagation::Foreground).await;
     cluster
-        .until("both are gone", |c| {
-            c.get(&kinds::CONFIG_MAP, "dependent").is_none() && c.get(owner.kind, "owner").is_none()
-        })
+        .until("the dependent is gone", |c| c.get(&kinds::CONFIG_MAP, "dependent").is_none())
         .await;
+    cluster.until("the owner is gone", |c| c.get(owner.kind, "owner").is_none()).await;
     leader.stop().await.unwrap();
 }
 
@@ -335,12 +306,10 @@ async fn freed_cidr_goes_to_waiting_node() {
     let told = |c: &Cluster| {
         c.list(&kinds::EVENT).iter().any(|event| event["reason"] == "CIDRNotAvailable")
     };
-    cluster
-        .until("two parts, and a word about the third", |c| parts(c).len() == 2 && told(c))
-        .await;
+    cluster.until("two parts, and a warning", |c| parts(c).len() == 2 && told(c)).await;
     let before = parts(&cluster);
     let (gone, freed) = before.iter().next().expect("there are two");
-    cluster.delete(&kinds::NODE, gone, DeleteOptions::default()).await;
+    cluster.remove(&kinds::NODE, gone).await;
     // Check a single snapshot: if the node were deleted between two reads, each check could pass by
     // itself.
     let passed_on = |parts: HashMap<String, String>| {
@@ -418,7 +387,6 @@ async fn pause_stops_and_resumes_controllers() {
     cluster.until("it is ready", |c| c.ready() == 1).await;
     let guard = tokio::time::timeout(WAIT_TIMEOUT, pause.hold()).await.unwrap();
     cluster.scale("web", 2).await;
-    cluster.settle().await;
     assert_eq!(cluster.active().len(), 1);
     drop(guard);
     cluster.until("it is scaled", |c| c.ready() == 2).await;

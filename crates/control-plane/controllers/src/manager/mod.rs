@@ -171,13 +171,10 @@ impl ControllerManager {
     /// # Errors
     /// If a task failed.
     pub async fn ended(&mut self) -> Result<(), LeaderError> {
-        match (&mut self.supervisor).await {
-            Ok(result) => result,
-            Err(error) => Err(LeaderError::TaskFailed {
-                task: "leader supervisor".to_owned(),
-                reason: error.to_string(),
-            }),
-        }
+        (&mut self.supervisor).await.map_err(|error| LeaderError::TaskFailed {
+            task: "leader supervisor".to_owned(),
+            reason: error.to_string(),
+        })?
     }
 
     /// Cancels all tasks and waits for them.
@@ -275,22 +272,24 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("clusterrole-aggregation-controller", &|c| Arc::new(RoleAggregation { context: c }));
     add("csr-cleaner", &|c| Arc::new(SigningRequestCleaner { context: c }));
     add("token-cleaner", &|c| Arc::new(BootstrapTokens { context: c }));
-    add("persistentvolume-controller", &|c| Arc::new(PvcBinder::new(c)));
-    add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));
+    add("persistentvolume-controller", &|c| Arc::new(PvcBinder { context: c }));
+    add("persistentvolume-controller", &|c| Arc::new(Volumes { context: c }));
     add("attachdetach-controller", &|c| Arc::new(Attachments::new(c)));
-    add("ephemeral-volume-controller", &|c| Arc::new(EphemeralClaims::new(c)));
-    if let Some(access) = &options.api {
-        add("root-ca-publisher", &|c| Arc::new(RootCa::new(c, access)));
-        add("api-service-controller", &|c| Arc::new(ApiService::new(c, access.clone())));
-        add("node-role-controller", &|c| Arc::new(NodeRoles::new(c, access.clone())));
-        add("front-proxy-publisher", &|c| Arc::new(FrontProxy::new(c, access)));
+    add("ephemeral-volume-controller", &|c| Arc::new(EphemeralClaims { context: c }));
+    if let Some(api) = &options.api {
+        add("root-ca-publisher", &|c| Arc::new(RootCa { context: c, access: api.clone() }));
+        add("api-service-controller", &|c| {
+            Arc::new(ApiService { context: c, access: api.clone() })
+        });
+        add("node-role-controller", &|c| Arc::new(NodeRoles { context: c, access: api.clone() }));
+        add("front-proxy-publisher", &|c| Arc::new(FrontProxy { context: c, access: api.clone() }));
         add("api-availability-controller", &|c| Arc::new(ApiAvailability { context: c }));
         add("flow-schema-controller", &|c| Arc::new(FlowSchemas { context: c }));
         add("service-cidr-controller", &|c| Arc::new(ServiceCidrs { context: c }));
         add("ip-address-controller", &|c| Arc::new(IpAddresses { context: c }));
-        add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
+        add("tokens-controller", &|c| Arc::new(AccountTokens { context: c, access: api.clone() }));
         add("cluster-config-controller", &|c| Arc::new(ClusterConfigs::new(c)));
-        add("acme-controller", &|c| Arc::new(AcmeAccount::new(c, access)));
+        add("acme-controller", &|c| Arc::new(AcmeAccount::new(c, api)));
         add("acme-controller", &|c| Arc::new(AcmeCertificates::new(c)));
         add("https-redirect-controller", &|c| Arc::new(HttpsRedirects { context: c }));
     }

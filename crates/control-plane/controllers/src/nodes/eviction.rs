@@ -172,7 +172,7 @@ impl Controller for TaintEviction {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(object) = self.context.get::<Pod>(&key.namespace, &key.name) else {
+        let Some(object) = self.context.find::<Pod>(key) else {
             return Ok(Requeue::Done);
         };
         let node = pod::node_name(&object).and_then(|name| self.context.get::<Node>("", name));

@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 
 use quorate_objects::node::{self, UNREACHABLE};
-use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
 use super::*;
@@ -83,6 +82,11 @@ fn with(name: &str, change: impl FnOnce(&mut Value)) -> Value {
     object
 }
 
+/// A Deployment with this field in its pods' spec.
+fn with_field(name: &str, field: &str, value: Value) -> Value {
+    with(name, |spec| spec["template"]["spec"][field] = value)
+}
+
 fn mount_host_path(spec: &mut Value, path: &str, read_only: bool) {
     let spec = &mut spec["template"]["spec"];
     spec["volumes"] = json!([{"name": "v", "hostPath": {"path": path}}]);
@@ -99,32 +103,23 @@ async fn short_outage_deletes_no_pods() {
         }
     };
     let expected = [
-        (with("web", |_| ()), "web", "Replacing"),
-        (with("reader", |spec| mount_host_path(spec, "/srv", true)), "reader", "Replacing"),
-        (with("writer", |spec| mount_host_path(spec, "/srv", false)), "writer", "Waiting"),
-        (with("once", |spec| spec["strategy"] = json!({"type": "Recreate"})), "once", "Waiting"),
-        (bare_pod("bare", "slow"), "bare", "Waiting"),
-        (job("job", "slow", &json!({})), "job", "Waiting"),
-        (with("socket", compose("/var/run/docker.sock")), "socket", "Waiting"),
-        (with("compose", compose("/srv/db")), "compose", "Pinned"),
-        (stateful_set("db", 1, "slow"), "db", "Pinned"),
-        (
-            with("named", |spec| spec["template"]["spec"]["nodeName"] = json!("n1")),
-            "named",
-            "Pinned",
-        ),
-        (
-            with("chosen", |spec| {
-                spec["template"]["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": "n1"});
-            }),
-            "chosen",
-            "Pinned",
-        ),
+        (with("web", |_| ()), "Replacing"),
+        (with("reader", |spec| mount_host_path(spec, "/srv", true)), "Replacing"),
+        (with("writer", |spec| mount_host_path(spec, "/srv", false)), "Waiting"),
+        (with("once", |spec| spec["strategy"] = json!({"type": "Recreate"})), "Waiting"),
+        (bare_pod("bare", "slow"), "Waiting"),
+        (job("job", "slow", &json!({})), "Waiting"),
+        (with("socket", compose("/var/run/docker.sock")), "Waiting"),
+        (with("compose", compose("/srv/db")), "Pinned"),
+        (stateful_set("db", 1, "slow"), "Pinned"),
+        (with_field("named", "nodeName", json!("n1")), "Pinned"),
+        (with_field("chosen", "nodeSelector", json!({HOSTNAME: "n1"})), "Pinned"),
     ];
-    let workloads = expected.iter().map(|(object, ..)| object.clone()).collect();
+    let workloads = expected.iter().map(|(object, _)| object.clone()).collect();
     let (cluster, leader) = cluster_with(workloads, expected.len()).await;
-    let expected: BTreeMap<String, String> =
-        expected.map(|(_, app, reason)| (app.to_owned(), reason.to_owned())).into();
+    let app = |object: &Value| object["metadata"]["name"].as_str().unwrap().to_owned();
+    let expected =
+        BTreeMap::from(expected.map(|(object, reason)| (app(&object), reason.to_owned())));
     let before = names(&cluster);
     cluster.broken.lock().insert("slow".into());
     cluster.silence(&["n1"], true);
@@ -145,24 +140,16 @@ async fn short_outage_deletes_no_pods() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shutdown_replaces_pods_and_reports_blocked_ones() {
-    let crowded = with("crowded", |spec| {
-        let term =
-            json!({"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "other"}}});
-        spec["template"]["spec"]["affinity"] =
-            json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
-    });
+    let term = json!({"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "other"}}});
+    let anti = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
+    let crowded = with_field("crowded", "affinity", json!({"podAntiAffinity": anti}));
     let (cluster, leader) = cluster_with(vec![with("web", |_| ()), crowded], 2).await;
-    cluster.create(with("other", |spec| spec["template"]["spec"]["nodeName"] = json!("n2"))).await;
+    cluster.create(with_field("other", "nodeName", json!("n2"))).await;
     cluster.until("n2 is occupied", |c| c.ready() == 3).await;
-    let report = |object: &mut Node| {
-        let condition =
-            json!({"type": node::RUNTIME_READY, "status": "False", "reason": node::SHUTDOWN});
-        let conditions = object.status.get_or_insert_default().conditions.get_or_insert_default();
-        conditions.push(serde_json::from_value(condition).unwrap());
-        true
-    };
-    let write = WriteOptions::default();
-    cluster.registry.modify_status(&kinds::NODE, "", "n1", &write, report).await.unwrap();
+    let ready = cluster.condition(&kinds::NODE, "n1", "Ready");
+    let stopping =
+        json!({"type": node::RUNTIME_READY, "status": "False", "reason": node::SHUTDOWN});
+    cluster.set_status(&kinds::NODE, "n1", "conditions", json!([ready, stopping])).await;
     let blocked = BTreeMap::from([("crowded".to_owned(), pod::REPLACEMENT_BLOCKED.to_owned())]);
     cluster.until("web has moved", |c| verdicts(c) == blocked && c.ready() == 3).await;
     leader.stop().await.unwrap();

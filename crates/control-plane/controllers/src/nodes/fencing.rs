@@ -111,7 +111,7 @@ impl Fencing {
 
     /// Removes a PVC's mark once the node can speak for itself again, or is gone.
     async fn unmark_claim(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let claim = self.context.get::<PersistentVolumeClaim>(&key.namespace, &key.name);
+        let claim = self.context.find::<PersistentVolumeClaim>(key);
         let Some(mut claim) = claim.as_deref().cloned() else { return Ok(Requeue::Done) };
         let name = claim.metadata.annotations.as_mut().and_then(|all| all.remove(FENCED_ON));
         let Some(name) = name else { return Ok(Requeue::Done) };
@@ -187,7 +187,7 @@ impl Controller for Fencing {
         if *key.kind == kinds::PERSISTENT_VOLUME_CLAIM {
             return self.unmark_claim(key).await;
         }
-        let Some(object) = self.context.get::<Pod>(&key.namespace, &key.name) else {
+        let Some(object) = self.context.find::<Pod>(key) else {
             return Ok(Requeue::Done);
         };
         let (meta, name) = (&object.metadata, pod::node_name(&object).unwrap_or_default());

@@ -1,6 +1,4 @@
-use k8s_openapi::api::storage::v1::VolumeAttachment;
 use quorate_objects::{Kind, csi};
-use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
 use super::*;
@@ -15,7 +13,7 @@ async fn cluster_with(features: &[&str], change: impl FnOnce(&mut Value)) -> (Cl
     for name in ["n1", "n2"] {
         cluster.create(fake::node(name)).await;
     }
-    set_status(&cluster, json!({"declaredFeatures": ["QuorateFencing"]})).await;
+    cluster.set_status(&kinds::NODE, "n1", "declaredFeatures", json!(["QuorateFencing"])).await;
     let claim = fake::stateful_set("db", 1, "a")["spec"]["volumeClaimTemplates"][0].take();
     cluster.add(&kinds::PERSISTENT_VOLUME_CLAIM, "data", claim).await;
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "1",
@@ -29,25 +27,14 @@ async fn cluster_with(features: &[&str], change: impl FnOnce(&mut Value)) -> (Cl
     });
     change(&mut object);
     cluster.create(object).await;
-    set_status(&cluster, json!({"declaredFeatures": features})).await;
+    cluster.set_status(&kinds::NODE, "n1", "declaredFeatures", json!(features)).await;
     let fencing = Fencing::new(cluster.context());
     (cluster, fencing)
 }
 
-async fn set_status(cluster: &Cluster, status: Value) {
-    let change = |node: &mut Node| {
-        node.status = serde_json::from_value(status.clone()).ok();
-        true
-    };
-    let options = WriteOptions::default();
-    let written = cluster.registry.modify_status(&kinds::NODE, "", "n1", &options, change).await;
-    cluster.registry.cache().wait(written.unwrap().revision, WAIT).await.unwrap();
-}
-
 async fn recover(cluster: &Cluster) {
     let conditions = json!([{"type": "Ready", "status": "True"}]);
-    let status = json!({"declaredFeatures": ["QuorateFencing"], "conditions": conditions});
-    set_status(cluster, status).await;
+    cluster.set_status(&kinds::NODE, "n1", "conditions", conditions).await;
 }
 
 /// Moves the clock forward, and reconciles an object.
@@ -111,21 +98,15 @@ async fn keeps_a_pod_whose_agent_has_not_confirmed() {
 #[tokio::test]
 async fn reports_a_pod_that_it_cannot_move() {
     type Change = fn(&mut Value);
-    let cases: [(&str, Change, &str); 4] = [
+    let orphan: Change = |pod| pod["metadata"]["ownerReferences"] = json!([]);
+    let tolerate: Change = |pod| pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
+    let pin: Change = |pod| pod["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": "n1"});
+    for (feature, change, why) in [
+        ("QuorateFencing", orphan, "no controller"),
+        ("QuorateFencing", tolerate, "it tolerates"),
+        ("QuorateFencing", pin, "no other node"),
         ("QuorateDevices", |_| (), "does not support fencing"),
-        ("QuorateFencing", |pod| pod["metadata"]["ownerReferences"] = json!([]), "no controller"),
-        (
-            "QuorateFencing",
-            |pod| pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]),
-            "it tolerates",
-        ),
-        (
-            "QuorateFencing",
-            |pod| pod["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": "n1"}),
-            "no other node",
-        ),
-    ];
-    for (feature, change, why) in cases {
+    ] {
         let (_cluster, fencing) = cluster_with(&[feature], change).await;
         after(WAIT * 2, &fencing, &kinds::POD, "db").await;
         let object = fencing.context.get::<Pod>("default", "db").unwrap();
@@ -138,30 +119,22 @@ async fn reports_a_pod_that_it_cannot_move() {
 /// the driver has attachments.
 async fn mount_volume(cluster: &Cluster, fs_type: &str, finalizers: Option<Value>) {
     let source = json!({"driver": "d.io", "volumeHandle": "h", "fsType": fs_type});
-    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv"},
-        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "csi": source}});
-    cluster.create(volume).await;
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "csi": source});
+    cluster.add(&kinds::PERSISTENT_VOLUME, "pv", json!({"spec": spec})).await;
     let bind = |claim: &mut Value| claim["spec"]["volumeName"] = json!("pv");
     cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "data", bind).await;
-    let driver = json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver",
-        "metadata": {"name": "d.io"}, "spec": {"attachRequired": finalizers.is_some()}});
-    cluster.create(driver).await;
+    let spec = json!({"attachRequired": finalizers.is_some()});
+    cluster.add(&kinds::CSI_DRIVER, "d.io", json!({"spec": spec})).await;
     if let Some(finalizers) = finalizers {
         let name = csi::attachment_name(&serde_json::from_value(source).unwrap(), "n1");
-        let attachment = json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment",
-            "metadata": {"name": name, "finalizers": finalizers},
+        let attachment = json!({"metadata": {"finalizers": finalizers},
             "spec": {"attacher": "d.io", "nodeName": "n1", "source": {"persistentVolumeName": "pv"}}});
-        cluster.create(attachment).await;
-        let attach = |one: &mut VolumeAttachment| {
-            one.status.get_or_insert_default().attached = true;
-            true
-        };
-        let (kind, options) = (&kinds::VOLUME_ATTACHMENT, WriteOptions::default());
-        cluster.registry.modify_status(kind, "", &name, &options, attach).await.unwrap();
+        cluster.add(&kinds::VOLUME_ATTACHMENT, &name, attachment).await;
+        cluster.set_status(&kinds::VOLUME_ATTACHMENT, &name, "attached", json!(true)).await;
     }
-    let in_use = ["kubernetes.io/csi/d.io^h"];
-    set_status(cluster, json!({"declaredFeatures": ["QuorateFencing"], "volumesInUse": in_use}))
-        .await;
+    let in_use = json!(["kubernetes.io/csi/d.io^h"]);
+    cluster.set_status(&kinds::NODE, "n1", "volumesInUse", in_use).await;
 }
 
 #[tokio::test]

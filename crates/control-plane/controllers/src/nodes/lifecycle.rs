@@ -121,7 +121,7 @@ impl ClusterHealth {
 /// Whether the eviction rate limit is reached, so that the next node's evictions must wait.
 fn eviction_limit_reached(nodes: &[Arc<Node>], now: Timestamp) -> bool {
     let recent = nodes.iter().filter(|node| {
-        let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let taints = super::taints_of(node).iter();
         let mut ours = taints.filter(|t| t.key == UNREACHABLE && t.effect == "NoExecute");
         // A future timestamp was written before the clock was set back.
         let recent = |at: Timestamp| now.duration_since(at).abs() < EVICTION_WINDOW;
@@ -402,7 +402,7 @@ impl Controller for NodeLifecycle {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(node) = self.context.get::<Node>("", &key.name) else {
+        let Some(node) = self.context.find::<Node>(key) else {
             return Ok(Requeue::Done);
         };
         if self.heartbeat_age(&key.name, Instant::now()).silent_here() >= self.grace {

@@ -3,11 +3,12 @@ use quorate_objects::node::NETWORK_UNAVAILABLE;
 use serde_json::json;
 
 use super::*;
+use crate::fake::{self, Cluster, typed};
 use crate::nodes::health::SYNC_TIMEOUT;
 use crate::nodes::{NO_NETWORK, NOT_READY, PRESSURES};
 
 fn tainted(taints: serde_json::Value) -> Node {
-    serde_json::from_value(json!({"metadata": {"name": "n"}, "spec": {"taints": taints}})).unwrap()
+    typed(json!({"metadata": {"name": "n"}, "spec": {"taints": taints}}))
 }
 
 fn effects(taints: Option<Vec<Taint>>) -> Option<Vec<String>> {
@@ -55,25 +56,19 @@ fn ready_condition_changes_only_with_health() {
     let unknown = tainted(json!([]));
     assert_eq!(condition(&unknown, NodeHealth::Ready).unwrap().status, "True");
     assert_eq!(condition(&unknown, NodeHealth::Unreachable).unwrap().status, "Unknown");
-    let mut ready = unknown;
-    ready.status.get_or_insert_default().conditions =
-        condition(&ready.clone(), NodeHealth::Ready).map(|c| vec![c]);
-    assert_eq!(condition(&ready, NodeHealth::Ready), None);
+    assert_eq!(condition(&judged_as(unknown, NodeHealth::Ready), NodeHealth::Ready), None);
 }
 
 #[test]
 fn runtime_or_network_failure_taints_node() {
     let with = |kind: &str, status: &str| -> Node {
         let conditions = json!([{"type": kind, "status": status}]);
-        serde_json::from_value(
-            json!({"metadata": {"name": "n"}, "status": {"conditions": conditions}}),
-        )
-        .unwrap()
+        typed(json!({"metadata": {"name": "n"}, "status": {"conditions": conditions}}))
     };
     let broken = with(RUNTIME_READY, "False");
     assert_eq!(condition(&broken, NodeHealth::RuntimeDown).unwrap().status, "False");
     assert_eq!(
-        effects(taints(&broken, NodeHealth::RuntimeDown)).unwrap(),
+        effects(taints(&broken, NodeHealth::RuntimeDown)),
         [format!("{NOT_READY}:NoSchedule"), format!("{NOT_READY}:NoExecute")]
     );
     let mut cut = with(NETWORK_UNAVAILABLE, "True");
@@ -134,11 +129,14 @@ fn judged(node: &Node, here: u32, anywhere: u32, led: u32) -> NodeHealth {
     classify(node, heartbeat_age, GRACE, silent)
 }
 
-fn deferred() -> Node {
-    let mut node = found("Unknown", &["NoSchedule"]);
-    let ready = condition(&node, NodeHealth::EvictionDeferred).unwrap();
-    node.status.get_or_insert_default().conditions = Some(vec![ready]);
+/// The node with the Ready condition for this health.
+fn judged_as(mut node: Node, health: NodeHealth) -> Node {
+    node.status.get_or_insert_default().conditions = Some(vec![condition(&node, health).unwrap()]);
     node
+}
+
+fn deferred() -> Node {
+    judged_as(found("Unknown", &["NoSchedule"]), NodeHealth::EvictionDeferred)
 }
 
 /// Ten nodes, of which `silent` are unreachable, and `imminent` are or are about to be.
@@ -187,21 +185,15 @@ fn new_leader_grace_does_not_revive_nodes() {
         assert_eq!(judged(&node, 1800, 1800, 1), NodeHealth::Unreachable);
         assert_eq!(judged(&node, 0, 0, 0), NodeHealth::Ready, "it has spoken");
     }
-    assert_eq!(
-        judged(&found("True", &[]), 1800, 1800, 0),
-        NodeHealth::Ready,
-        "it has time to speak"
-    );
+    let ready = found("True", &[]);
+    assert_eq!(judged(&ready, 1800, 1800, 0), NodeHealth::Ready, "it has time to speak");
 }
 
 #[test]
 fn partial_partition_blocks_scheduling_without_eviction() {
     let mut node = found("True", &[]);
-    assert_eq!(
-        judged(&node, UNSCHEDULABLE_AFTER_PERIODS - 1, 0, 1800),
-        NodeHealth::Ready,
-        "another may come to lead"
-    );
+    let early = judged(&node, UNSCHEDULABLE_AFTER_PERIODS - 1, 0, 1800);
+    assert_eq!(early, NodeHealth::Ready, "another may come to lead");
     let verdict = judged(&node, UNSCHEDULABLE_AFTER_PERIODS, 0, 1800);
     assert_eq!(verdict, NodeHealth::UnreachableFromLeader);
     assert_eq!(condition(&node, verdict).unwrap().status, "Unknown");
@@ -249,7 +241,7 @@ fn leadership_moves_to_better_connected_master() {
 /// There may be thousands of nodes, and each is reconciled whenever it changes.
 #[tokio::test]
 async fn healthy_node_needs_no_cluster_scan() {
-    let cluster = crate::fake::Cluster::new(0).await;
+    let cluster = Cluster::new(0).await;
     let lifecycle = NodeLifecycle::new(cluster.context(), Duration::from_secs(3600));
     let all = || -> ClusterHealth { panic!("it looks at all nodes") };
     let verdict = lifecycle.verdict(&tainted(json!([])), all, Instant::now());
@@ -258,7 +250,7 @@ async fn healthy_node_needs_no_cluster_scan() {
 
 #[tokio::test]
 async fn the_leaders_own_stall_is_not_a_nodes_silence() {
-    let cluster = crate::fake::Cluster::new(0).await;
+    let cluster = Cluster::new(0).await;
     let lifecycle = NodeLifecycle::new(cluster.context(), Duration::from_secs(3600));
     lifecycle.heartbeats.record("n");
     let resumed = Instant::now() + lifecycle.grace * 10;
@@ -274,13 +266,13 @@ async fn the_leaders_own_stall_is_not_a_nodes_silence() {
 
 #[tokio::test]
 async fn only_a_situation_that_defers_evictions_is_reused() {
-    let cluster = crate::fake::Cluster::new(0).await;
+    let cluster = Cluster::new(0).await;
     let lifecycle = NodeLifecycle::new(cluster.context(), Duration::from_secs(3600));
     let now = Instant::now();
     let is_limited = |at| lifecycle.current_situation(at).eviction_limit_reached;
     assert!(!is_limited(now));
     for name in ["a", "b", "c"] {
-        let mut node = crate::fake::node(name);
+        let mut node = fake::node(name);
         let added = time::format(time::timestamp());
         node["spec"]["taints"] =
             json!([{"key": UNREACHABLE, "effect": "NoExecute", "timeAdded": added}]);
@@ -288,10 +280,6 @@ async fn only_a_situation_that_defers_evictions_is_reused() {
     }
     assert!(is_limited(now), "the limit applies at once");
     cluster.change(&kinds::NODE, "a", |node| node["spec"]["taints"] = json!([])).await;
-    let is_cleared = |c: &crate::fake::Cluster| {
-        c.get(&kinds::NODE, "a").is_some_and(|node| node["spec"]["taints"][0].is_null())
-    };
-    cluster.until("the taint is gone", is_cleared).await;
     assert!(is_limited(now));
     assert!(!is_limited(now + lifecycle.monitor_period()));
 }
@@ -299,10 +287,7 @@ async fn only_a_situation_that_defers_evictions_is_reused() {
 #[test]
 fn pressure_taints_follow_node_conditions() {
     for (kind, key) in PRESSURES {
-        let status = |value: &str| {
-            serde_json::from_value(json!({"conditions": [{"type": kind, "status": value}]}))
-                .unwrap()
-        };
+        let status = |value: &str| typed(json!({"conditions": [{"type": kind, "status": value}]}));
         let mut node = tainted(json!([]));
         node.status = Some(status("True"));
         let wanted = taints(&node, NodeHealth::Ready);
@@ -318,9 +303,7 @@ fn pressure_taints_follow_node_conditions() {
 
 #[test]
 fn ready_waits_for_applied_assignments() {
-    let (new, mut ready) = (tainted(json!([])), tainted(json!([])));
-    ready.status.get_or_insert_default().conditions =
-        condition(&new, NodeHealth::Ready).map(|c| vec![c]);
+    let (new, ready) = (tainted(json!([])), judged_as(tainted(json!([])), NodeHealth::Ready));
     let verdict = |node, unsynced_for| with_sync(node, NodeHealth::Ready, unsynced_for);
     assert_eq!(verdict(&new, None), NodeHealth::Ready);
     assert_eq!(verdict(&new, Some(SYNC_TIMEOUT / 2)), NodeHealth::Syncing);
@@ -340,7 +323,7 @@ fn isolated_nodes_are_avoided_only_if_minority() {
             if isolated { ("False", pod_network::ISOLATED) } else { ("True", "") };
         let check = json!({"type": pod_network::HEALTHY, "status": status, "reason": reason});
         let conditions = json!([{"type": "Ready", "status": "True"}, check]);
-        Arc::new(serde_json::from_value(json!({"status": {"conditions": conditions}})).unwrap())
+        Arc::new(typed(json!({"status": {"conditions": conditions}})))
     };
     assert!(!most_isolated(&[true, false, false].map(node)));
     assert!(most_isolated(&[true, true, false, false].map(node)));

@@ -1,14 +1,14 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::fake::typed;
 
 fn node(taint: &str, runtime_reason: &str) -> Node {
-    serde_json::from_value(json!({
+    typed(json!({
         "metadata": {"name": "n1"},
         "spec": {"taints": [{"key": taint, "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}]},
         "status": {"conditions": [{"type": "RuntimeReady", "status": "False", "reason": runtime_reason}]},
     }))
-    .unwrap()
 }
 
 fn unreachable() -> Node {
@@ -17,11 +17,10 @@ fn unreachable() -> Node {
 
 fn pod(owner: &str, tolerations: &Value) -> Pod {
     let owner = json!({"apiVersion": "apps/v1", "kind": owner, "name": "o", "uid": "1", "controller": true});
-    serde_json::from_value(json!({
+    typed(json!({
         "metadata": {"name": "p", "ownerReferences": [owner]},
         "spec": {"containers": [], "tolerations": tolerations},
     }))
-    .unwrap()
 }
 
 fn facts(pod: &Pod, mobility: Mobility) -> Facts<'_> {

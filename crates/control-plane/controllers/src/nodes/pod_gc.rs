@@ -167,7 +167,7 @@ impl Controller for PodCollector {
         if *key == all_ended() {
             return self.remove_ended().await;
         }
-        let Some(object) = self.context.get::<Pod>(&key.namespace, &key.name) else {
+        let Some(object) = self.context.find::<Pod>(key) else {
             return Ok(Requeue::Done);
         };
         match self.wait(&object) {

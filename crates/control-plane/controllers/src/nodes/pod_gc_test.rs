@@ -1,8 +1,7 @@
-use quorate_registry::WriteOptions;
 use serde_json::json;
 
 use super::*;
-use crate::fake::Cluster;
+use crate::fake::{Cluster, bare_pod};
 
 #[test]
 fn unreachable_time_uses_monotonic_clock() {
@@ -25,27 +24,14 @@ fn unreachable_time_uses_monotonic_clock() {
 #[tokio::test]
 async fn keeps_newest_terminated_pods() {
     let cluster = Cluster::new(0).await;
-    let context = cluster.context();
-    let mut collector = PodCollector::new(context, Duration::MAX, Duration::MAX);
+    let mut collector = PodCollector::new(cluster.context(), Duration::MAX, Duration::MAX);
     collector.ended_kept = 2;
     for (name, phase) in [("a", "Running"), ("b", "Failed"), ("c", "Succeeded"), ("d", "Failed")] {
         assert!(collector.all_keys().is_empty(), "no more than may stay");
-        let spec = json!({"containers": [{"name": "c", "image": "i"}]});
-        let meta = json!({"name": name, "namespace": "default"});
-        let value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec});
-        cluster.create(value).await;
-        let end = |pod: &mut Pod| {
-            pod.status.get_or_insert_default().phase = Some(phase.to_owned());
-            true
-        };
-        let options = WriteOptions::default();
-        let registry = &cluster.registry;
-        registry.modify_status(&kinds::POD, "default", name, &options, end).await.unwrap();
-        cluster.settle().await;
+        cluster.create(bare_pod(name, "i")).await;
+        cluster.set_status(&kinds::POD, name, "phase", json!(phase)).await;
     }
-    let key = collector.all_keys().remove(0);
-    collector.reconcile(&key).await.unwrap();
-    cluster.settle().await;
+    cluster.resync(&collector).await;
     let left = cluster.list(&kinds::POD);
     let left: Vec<_> = left.iter().map(|pod| &pod["metadata"]["name"]).collect();
     assert_eq!(left, ["a", "c", "d"]);
@@ -57,11 +43,7 @@ async fn forgets_deleted_nodes_without_pods() {
     let cluster = Cluster::new(0).await;
     let collector = PodCollector::new(cluster.context(), Duration::MAX, Duration::MAX);
     let spec = json!({"nodeName": "used", "containers": [{"name": "c", "image": "i"}]});
-    let meta = json!({"name": "a", "namespace": "default"});
-    cluster
-        .create(json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}))
-        .await;
-    cluster.settle().await;
+    cluster.add(&kinds::POD, "a", json!({"spec": spec})).await;
     for node in ["used", "empty"] {
         collector.missing.lock().insert(node.to_owned(), Instant::now());
         collector.silent.of(node, Timestamp::UNIX_EPOCH, Instant::now());

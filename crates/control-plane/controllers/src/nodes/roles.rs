@@ -20,15 +20,8 @@ const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maintains the control-plane label. A single key stands for all nodes.
 pub struct NodeRoles {
-    context: Arc<Context>,
-    access: ApiAccess,
-}
-
-impl NodeRoles {
-    #[must_use]
-    pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
-        Self { context, access }
-    }
+    pub context: Arc<Context>,
+    pub access: ApiAccess,
 }
 
 /// Returns the node with the label added or removed, or `None` if nothing changes.

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use parking_lot::Mutex;
 use quorate_objects::{csi, kinds, node};
-use quorate_registry::{EventType, Object, ObjectEvent, Propagation};
+use quorate_registry::{EventType, Object, ObjectEvent};
 use tokio::time::Instant;
 
 use super::attachment_plan::{Planner, Progress, Report};
@@ -150,9 +150,8 @@ impl Controller for Attachments {
                 outcome = Err(ControllerError::Conflict("the node has changed".to_owned()));
                 continue;
             }
-            let (kind, meta) = (&kinds::VOLUME_ATTACHMENT, &attachment.metadata);
-            if let Err(error) = self.context.delete(kind, meta, None, Propagation::Background).await
-            {
+            let kind = &kinds::VOLUME_ATTACHMENT;
+            if let Err(error) = self.context.remove(kind, &attachment.metadata).await {
                 outcome = Err(error);
             }
         }

@@ -2,16 +2,12 @@
 //! attacher themselves.
 #![allow(clippy::unwrap_used)]
 
-use std::sync::Arc;
-
 use quorate_objects::node::OUT_OF_SERVICE;
 use quorate_objects::{Kind, fencing, kinds, storage};
-use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
 use super::Attachments;
 use crate::fake::{self, Cluster};
-use crate::framework::context::Context;
 use crate::framework::controller::Controller;
 
 const DRIVER: &str = "disk.example.com";
@@ -26,26 +22,19 @@ impl World {
     /// The ready nodes n1 and n2 with the driver, and the bound PVC `data`.
     async fn new(mode: &str) -> Self {
         let cluster = Cluster::new(0).await;
-        let context = Context::new(cluster.registry.clone(), cluster.term(), "test");
-        let world = Self { cluster, controller: Attachments::new(Arc::new(context)) };
+        let world = Self { controller: Attachments::new(cluster.context()), cluster };
         for name in ["n1", "n2"] {
             world.cluster.create(fake::node(name)).await;
             world.report(name, true, false).await;
             let drivers = json!([{"name": DRIVER, "nodeID": name}]);
-            world.create("CSINode", name, json!({"drivers": drivers})).await;
+            world.create(&kinds::CSI_NODE, name, json!({"drivers": drivers})).await;
         }
         world.bind("data", mode).await;
         world
     }
 
-    async fn create(&self, kind: &str, name: &str, spec: Value) -> Value {
-        let version = if kind.starts_with("CSI") { "storage.k8s.io/v1" } else { "v1" };
-        let mut object =
-            json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec});
-        if ["Pod", "PersistentVolumeClaim"].contains(&kind) {
-            object["metadata"]["namespace"] = json!("default");
-        }
-        self.cluster.create(object).await.value()
+    async fn create(&self, kind: &'static Kind, name: &str, spec: Value) -> Value {
+        self.cluster.add(kind, name, json!({"spec": spec})).await.value()
     }
 
     /// Creates a PVC and its PV. All PVs have the same handle.
@@ -53,37 +42,25 @@ impl World {
         let size = json!({"storage": "1Gi"});
         let spec =
             json!({"accessModes": [mode], "volumeName": name, "resources": {"requests": size}});
-        let claim = self.create("PersistentVolumeClaim", name, spec).await;
+        let claim = self.create(&kinds::PERSISTENT_VOLUME_CLAIM, name, spec).await;
         let spec = json!({
             "accessModes": [mode], "capacity": size, "csi": {"driver": DRIVER, "volumeHandle": "h"},
             "claimRef": {"namespace": "default", "name": name, "uid": claim["metadata"]["uid"]},
         });
-        self.create("PersistentVolume", name, spec).await;
+        self.create(&kinds::PERSISTENT_VOLUME, name, spec).await;
     }
 
     async fn run(&self, name: &str, node: &str, claim: &str) {
         let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}],
             "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]});
-        self.create("Pod", name, spec).await;
-    }
-
-    async fn delete(&self, kind: &'static Kind, name: &str) {
-        let options = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
-        self.cluster.delete(kind, name, options).await;
-    }
-
-    async fn set_status(&self, kind: &'static Kind, name: &str, status: Value) {
-        self.cluster.settle().await;
-        let mut object = self.cluster.get(kind, name).unwrap();
-        object["status"] = status;
-        self.cluster.registry.update_status(object, &WriteOptions::default()).await.unwrap();
+        self.create(&kinds::POD, name, spec).await;
     }
 
     async fn report(&self, node: &str, ready: bool, in_use: bool) {
         let ready = json!({"type": "Ready", "status": if ready { "True" } else { "Unknown" }});
         let used = Vec::from_iter(in_use.then(|| format!("kubernetes.io/csi/{DRIVER}^h")));
-        self.set_status(&kinds::NODE, node, json!({"conditions": [ready], "volumesInUse": used}))
-            .await;
+        self.cluster.set_status(&kinds::NODE, node, "conditions", json!([ready])).await;
+        self.cluster.set_status(&kinds::NODE, node, "volumesInUse", json!(used)).await;
     }
 
     fn attachment(&self) -> String {
@@ -93,12 +70,8 @@ impl World {
     /// Reconciles twice, for a detach and an attach. Returns the nodes that have an attachment.
     async fn attached(&self) -> Vec<String> {
         for _ in 0..2 {
-            self.cluster.settle().await;
-            for key in self.controller.all_keys() {
-                self.controller.reconcile(&key).await.unwrap();
-            }
+            self.cluster.resync(&self.controller).await;
         }
-        self.cluster.settle().await;
         let all = self.cluster.list(&kinds::VOLUME_ATTACHMENT);
         let node = |one: &Value| one["spec"]["nodeName"].as_str().unwrap().to_owned();
         let mut nodes: Vec<String> = all.iter().map(node).collect();
@@ -117,7 +90,7 @@ impl World {
         world.run("old", "n1", "data").await;
         assert_eq!(world.attached().await, ["n1"]);
         world.report("n1", false, true).await;
-        world.delete(&kinds::POD, "old").await;
+        world.cluster.force_delete(&kinds::POD, "old").await;
         world.run("new", "n2", "data").await;
         assert_eq!(world.attached().await, ["n1"]);
         world
@@ -150,7 +123,7 @@ async fn out_of_service_node_is_detached_unless_ready() {
 #[tokio::test]
 async fn deleted_node_is_detached() {
     let world = World::stranded().await;
-    world.delete(&kinds::NODE, "n1").await;
+    world.cluster.force_delete(&kinds::NODE, "n1").await;
     assert_eq!(world.attached().await, ["n2"]);
 }
 
@@ -204,9 +177,10 @@ async fn attacher_results_become_pod_events() {
     world.run("a", "n1", "data").await;
     assert_eq!(world.attached().await, ["n1"]);
     let (kind, name) = (&kinds::VOLUME_ATTACHMENT, world.attachment());
-    let failed = json!({"attached": false, "attachError": {"message": "no free slot"}});
-    for (status, event) in [(failed, "no free slot"), (json!({"attached": true}), "succeeded")] {
-        world.set_status(kind, &name, status).await;
+    let failed = ("attachError", json!({"message": "no free slot"}), "no free slot");
+    world.cluster.set_status(kind, &name, "attached", json!(false)).await;
+    for (field, value, event) in [failed, ("attached", json!(true), "succeeded")] {
+        world.cluster.set_status(kind, &name, field, value).await;
         world.attached().await;
         world.until_event(event).await;
     }
@@ -215,26 +189,22 @@ async fn attacher_results_become_pod_events() {
 #[tokio::test]
 async fn attachment_needs_a_registered_driver_that_attaches() {
     let world = World::new("ReadWriteOnce").await;
-    world.delete(&kinds::CSI_NODE, "n1").await;
+    world.cluster.force_delete(&kinds::CSI_NODE, "n1").await;
     world.run("a", "n1", "data").await;
     assert_eq!(world.attached().await, NOWHERE);
     world.until_event("is not registered on node n1").await;
     world.run("b", "n2", "data").await;
     world.report("n2", true, true).await;
     assert_eq!(world.attached().await, ["n2"]);
-    world.create("CSIDriver", DRIVER, json!({"attachRequired": false})).await;
+    world.create(&kinds::CSI_DRIVER, DRIVER, json!({"attachRequired": false})).await;
     assert_eq!(world.attached().await, NOWHERE);
 }
 
 #[tokio::test]
 async fn docker_volumes_cause_no_work() {
     let cluster = Cluster::new(0).await;
-    let volume = json!({
-        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "v"},
-        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
-            "csi": {"driver": storage::PROVISIONER, "volumeHandle": "v"}},
-    });
-    cluster.create(volume).await;
-    let context = Context::new(cluster.registry.clone(), cluster.term(), "test");
-    assert!(Attachments::new(Arc::new(context)).all_keys().is_empty());
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
+        "csi": {"driver": storage::PROVISIONER, "volumeHandle": "v"}});
+    cluster.add(&kinds::PERSISTENT_VOLUME, "v", json!({"spec": spec})).await;
+    assert!(Attachments::new(cluster.context()).all_keys().is_empty());
 }

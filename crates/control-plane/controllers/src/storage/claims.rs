@@ -22,7 +22,7 @@ const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacit
 
 /// Binds PVCs and provisions their PVs.
 pub struct PvcBinder {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 /// Why a PVC cannot be bound yet, reported as an Event.
@@ -43,11 +43,6 @@ impl Pending {
 }
 
 impl PvcBinder {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     /// The keys of all unbound PVCs.
     fn pending(&self) -> Vec<Key> {
         let is_open = |object: &&Arc<Object>| {
@@ -432,7 +427,7 @@ impl Controller for PvcBinder {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let claim = self.context.get::<PersistentVolumeClaim>(&key.namespace, &key.name);
+        let claim = self.context.find::<PersistentVolumeClaim>(key);
         let Some(claim) = claim else { return Ok(Requeue::Done) };
         if claim.metadata.deletion_timestamp.is_some() {
             self.remove_finalizers(&claim).await?;

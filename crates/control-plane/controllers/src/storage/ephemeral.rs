@@ -13,15 +13,10 @@ use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_o
 
 /// Creates the PVCs for `volumes[].ephemeral`. Keys are pods.
 pub struct EphemeralClaims {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 impl EphemeralClaims {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     async fn ensure(&self, object: &Pod, volume: &Volume) -> Result<(), ControllerError> {
         let template = volume.ephemeral.as_ref().and_then(|e| e.volume_claim_template.as_ref());
         let Some(template) = template else { return Ok(()) };
@@ -95,7 +90,7 @@ impl Controller for EphemeralClaims {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(object) = self.context.get::<Pod>(&key.namespace, &key.name) else {
+        let Some(object) = self.context.find::<Pod>(key) else {
             return Ok(Requeue::Done);
         };
         if pod::is_active(&object) {

@@ -24,7 +24,7 @@ pub use swap::{replaced_by, retained, swap_all, swap_back};
 pub use volumes::Volumes;
 
 /// Removes a finalizer. Returns whether it was present.
-fn release(meta: &mut ObjectMeta, finalizer: &str) -> bool {
+pub(crate) fn release(meta: &mut ObjectMeta, finalizer: &str) -> bool {
     let Some(list) = &mut meta.finalizers else { return false };
     let before = list.len();
     list.retain(|one| one != finalizer);

@@ -1,21 +1,14 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use quorate_objects::{Kind, kinds, storage, volume_access};
-use quorate_registry::{DeleteOptions, WriteOptions};
+use quorate_objects::{kinds, storage, volume_access};
 use serde_json::{Value, json};
 
-use crate::fake::{Cluster, bare_pod, manifest};
-
-/// An object whose spec is `spec` with the fields of `more`.
-fn with_spec(kind: &Kind, name: &str, mut spec: Value, more: &Value) -> Value {
-    spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    manifest(kind, name, json!({"spec": spec}))
-}
+use crate::fake::{Cluster, bare_pod, manifest, merged};
 
 fn claim(name: &str, more: &Value) -> Value {
     let spec =
         json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-    with_spec(&kinds::PERSISTENT_VOLUME_CLAIM, name, spec, more)
+    manifest(&kinds::PERSISTENT_VOLUME_CLAIM, name, json!({"spec": merged(spec, more)}))
 }
 
 fn class(name: &str, provisioner: &str, reclaim: &str, default: bool) -> Value {
@@ -36,7 +29,7 @@ fn pod_with(name: &str, volume: &Value) -> Value {
 fn static_volume(name: &str, class: &str, size: &str, more: &Value) -> Value {
     let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size},
         "storageClassName": class, "hostPath": {"path": "/x"}});
-    with_spec(&kinds::PERSISTENT_VOLUME, name, spec, more)
+    manifest(&kinds::PERSISTENT_VOLUME, name, json!({"spec": merged(spec, more)}))
 }
 
 fn phase(cluster: &Cluster, claim: &str) -> Option<String> {
@@ -45,19 +38,13 @@ fn phase(cluster: &Cluster, claim: &str) -> Option<String> {
 }
 
 fn volumes(cluster: &Cluster) -> Vec<Value> {
-    let all = cluster.registry.cache().list(&kinds::PERSISTENT_VOLUME, None);
-    all.iter().map(|volume| volume.value()).collect()
+    cluster.list(&kinds::PERSISTENT_VOLUME)
 }
 
 fn node_of(cluster: &Cluster, pod: &str) -> Option<String> {
     let pod = cluster.get(&kinds::POD, pod)?;
     (pod["status"]["phase"] == json!("Running"))
         .then(|| pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned())
-}
-
-async fn delete(cluster: &Cluster, kind: &'static Kind, namespace: &str, name: &str) {
-    let options = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
-    cluster.registry.delete(kind, namespace, name, &options).await.unwrap();
 }
 
 fn said(cluster: &Cluster, reason: &str) -> Option<String> {
@@ -83,7 +70,7 @@ async fn pvc_is_provisioned_on_first_consumer_node() {
     assert_eq!(status["capacity"]["storage"], json!("1Gi"));
     assert_eq!(status["accessModes"], json!(["ReadWriteOnce"]));
     for round in 0..3 {
-        delete(&cluster, &kinds::POD, "default", "one").await;
+        cluster.force_delete(&kinds::POD, "one").await;
         cluster.until("it is gone", |c| c.get(&kinds::POD, "one").is_none()).await;
         cluster.create(pod_with("one", &uses)).await;
         cluster.until("it runs again", |c| node_of(c, "one").is_some()).await;
@@ -91,13 +78,13 @@ async fn pvc_is_provisioned_on_first_consumer_node() {
     }
 
     // A deleted PVC stays while a pod uses it. Then the PVC, its PV and the data are deleted.
-    delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "data").await;
+    cluster.force_delete(&kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
     let marked = |c: &Cluster| {
         let claim = c.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").expect("it is used");
         claim["metadata"]["deletionTimestamp"].is_string()
     };
     cluster.until("it is marked", marked).await;
-    delete(&cluster, &kinds::POD, "default", "one").await;
+    cluster.force_delete(&kinds::POD, "one").await;
     cluster.until("the claim is gone", |c| phase(c, "data").is_none()).await;
     cluster.until("the volume is gone", |c| volumes(c).is_empty()).await;
     assert_eq!(cluster.removed_data.lock().len(), 1);
@@ -110,11 +97,11 @@ async fn immediate_binding_with_retain_keeps_data() {
     cluster.create(class("kept", storage::PROVISIONER, "Retain", false)).await;
     cluster.create(claim("data", &json!({"storageClassName": "kept"}))).await;
     cluster.until("it is bound", |c| phase(c, "data").as_deref() == Some("Bound")).await;
-    delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "data").await;
+    cluster.force_delete(&kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
     let released = |c: &Cluster| volumes(c)[0]["status"]["phase"] == json!("Released");
     cluster.until("the volume is released", released).await;
     let name = volumes(&cluster)[0]["metadata"]["name"].as_str().unwrap().to_owned();
-    delete(&cluster, &kinds::PERSISTENT_VOLUME, "", &name).await;
+    cluster.force_delete(&kinds::PERSISTENT_VOLUME, &name).await;
     cluster.until("the volume is gone", |c| volumes(c).is_empty()).await;
     assert!(cluster.removed_data.lock().is_empty(), "its data stays");
 
@@ -123,8 +110,8 @@ async fn immediate_binding_with_retain_keeps_data() {
     cluster.create(claim("lost", &json!({"storageClassName": "fast"}))).await;
     cluster.until("it is bound", |c| phase(c, "lost").as_deref() == Some("Bound")).await;
     cluster.silence(&["n1"], true);
-    delete(&cluster, &kinds::NODE, "", "n1").await;
-    delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "lost").await;
+    cluster.force_delete(&kinds::NODE, "n1").await;
+    cluster.force_delete(&kinds::PERSISTENT_VOLUME_CLAIM, "lost").await;
     cluster.until("the volume is gone", |c| volumes(c).is_empty()).await;
     leader.stop().await.unwrap();
 }
@@ -137,10 +124,7 @@ async fn unprovisionable_pvc_reports_reason() {
     assert!(said(&cluster, "ProvisioningFailed").unwrap().contains("use ReadWriteOnce"));
     let uses = json!({"persistentVolumeClaim": {"claimName": "shared"}});
     cluster.create(pod_with("waits", &uses)).await;
-    let why = |c: &Cluster| {
-        let pod = c.get(&kinds::POD, "waits").unwrap_or_default();
-        pod["status"]["conditions"][0]["message"].as_str().unwrap_or_default().to_owned()
-    };
+    let why = |c: &Cluster| c.status(&kinds::POD, "waits")["conditions"][0]["message"].to_string();
     cluster.until("its pod says so", |c| why(c).contains("use ReadWriteOnce")).await;
     cluster.create(claim("foreign", &json!({"storageClassName": "none"}))).await;
     let missing = |c: &Cluster| {
@@ -190,7 +174,7 @@ async fn ephemeral_pvc_follows_pod_lifecycle() {
     cluster.create(pod_with("one", &brings)).await;
     cluster.until("it runs", |c| node_of(c, "one").is_some()).await;
     cluster.until("it is bound", |c| phase(c, "one-data").as_deref() == Some("Bound")).await;
-    delete(&cluster, &kinds::POD, "default", "one").await;
+    cluster.force_delete(&kinds::POD, "one").await;
     cluster.until("the claim is gone", |c| phase(c, "one-data").is_none()).await;
     cluster.until("the volume is gone", |c| volumes(c).is_empty()).await;
     leader.stop().await.unwrap();
@@ -201,7 +185,6 @@ async fn default_class_is_assigned_retroactively() {
     let (cluster, leader) = Cluster::running(1).await;
     let demote = |class: &mut Value| class["metadata"]["annotations"] = json!({});
     cluster.change(&kinds::STORAGE_CLASS, storage::LOCAL_CLASS, demote).await;
-    cluster.settle().await;
     cluster.create(claim("data", &json!({}))).await;
     cluster.until("it says so", |c| said(c, "FailedBinding").is_some()).await;
     cluster.create(class("mine", storage::PROVISIONER, "Delete", true)).await;
@@ -226,15 +209,19 @@ async fn staging_pvc_takes_no_existing_pv() {
 
 const DRIVER: &str = "disk.example.com";
 
-/// Creates the PV that an external provisioner would create for the PVC `data`.
-async fn provision(cluster: &Cluster) {
-    let claim = cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").unwrap();
+fn csi_volume(claim: &str, uid: &Value) -> Value {
     let more = json!({
         "hostPath": null, "csi": {"driver": DRIVER, "volumeHandle": "h"},
         "persistentVolumeReclaimPolicy": "Delete",
-        "claimRef": {"namespace": "default", "name": "data", "uid": claim["metadata"]["uid"]},
+        "claimRef": {"namespace": "default", "name": claim, "uid": uid},
     });
-    let mut volume = static_volume("v", "disk", "1Gi", &more);
+    static_volume("v", "disk", "1Gi", &more)
+}
+
+/// Creates the PV that an external provisioner would create for the PVC `data`.
+async fn provision(cluster: &Cluster) {
+    let claim = cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").unwrap();
+    let mut volume = csi_volume("data", &claim["metadata"]["uid"]);
     volume["metadata"]["finalizers"] = json!(["example.com/provisioner"]);
     cluster.create(volume).await;
     cluster.until("it is bound", |c| phase(c, "data").as_deref() == Some("Bound")).await;
@@ -254,8 +241,7 @@ async fn pod_waits_for_external_provisioner() {
     cluster.create(claim("data", &json!({"storageClassName": "disk"}))).await;
     cluster.create(pod_with("one", &json!({"persistentVolumeClaim": {"claimName": "data"}}))).await;
     let waits = |c: &Cluster| {
-        let pod = c.get(&kinds::POD, "one").unwrap();
-        pod["status"]["conditions"][0]["reason"] == "VolumeProvisioning"
+        c.status(&kinds::POD, "one")["conditions"][0]["reason"] == "VolumeProvisioning"
             && annotation(c, storage::STORAGE_PROVISIONER[0]) == "example.com/directories"
     };
     cluster.until("the pod waits for the provisioner", waits).await;
@@ -291,14 +277,13 @@ async fn csi_volume_is_left_to_its_sidecars() {
         volume["spec"]["accessModes"] = json!(["ReadWriteOnce", "ReadOnlyMany"]);
     };
     cluster.change(&kinds::PERSISTENT_VOLUME, "v", expand).await;
-    let status =
-        |c: &Cluster| c.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").unwrap()["status"].clone();
+    let status = |c: &Cluster| c.status(&kinds::PERSISTENT_VOLUME_CLAIM, "data");
     cluster.until("the binder has run", |c| status(c)["accessModes"][1].is_string()).await;
     assert_eq!(status(&cluster)["capacity"]["storage"], "1Gi");
 
     // A PV that is deleted before its PVC is released all the same.
-    delete(&cluster, &kinds::PERSISTENT_VOLUME, "", "v").await;
-    delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "data").await;
+    cluster.force_delete(&kinds::PERSISTENT_VOLUME, "v").await;
+    cluster.force_delete(&kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
     let released = |c: &Cluster| {
         let volume = &volumes(c)[0];
         volume["status"]["phase"] == "Released"
@@ -331,24 +316,11 @@ async fn pvc_with_data_source_takes_no_empty_pv() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgrade_does_not_release_failed_pv() {
     let cluster = Cluster::new(1).await;
-    let more = json!({
-        "hostPath": null, "csi": {"driver": DRIVER, "volumeHandle": "h"},
-        "persistentVolumeReclaimPolicy": "Delete",
-        "claimRef": {"namespace": "default", "name": "gone", "uid": "gone"},
-    });
-    cluster.create(static_volume("v", "disk", "1Gi", &more)).await;
-    let fail = |volume: &mut k8s_openapi::api::core::v1::PersistentVolume| {
-        volume.status.get_or_insert_default().phase = Some("Failed".to_owned());
-        true
-    };
-    let (kind, options) = (&kinds::PERSISTENT_VOLUME, WriteOptions::default());
-    cluster.registry.modify_status(kind, "", "v", &options, fail).await.unwrap();
+    cluster.create(csi_volume("gone", &json!("gone"))).await;
+    cluster.set_status(&kinds::PERSISTENT_VOLUME, "v", "phase", json!("Failed")).await;
     let leader = cluster.lead();
-    let explained = |c: &Cluster| {
-        let message = volumes(c).first().map(|volume| volume["status"]["message"].to_string());
-        message.is_some_and(|text| text.contains("its data is kept"))
-    };
-    cluster.until("it says how to delete the data", explained).await;
+    let message = |c: &Cluster| volumes(c)[0]["status"]["message"].to_string();
+    cluster.until("it says how to delete it", |c| message(c).contains("its data is kept")).await;
     assert_eq!(volumes(&cluster)[0]["status"]["phase"], "Failed");
     leader.stop().await.unwrap();
 }
@@ -359,21 +331,13 @@ async fn mounted_csi_volume_is_not_released() {
     cluster.create(class("disk", DRIVER, "Delete", false)).await;
     cluster.create(claim("data", &json!({"storageClassName": "disk"}))).await;
     provision(&cluster).await;
-    let name = cluster.registry.cache().list(&kinds::NODE, None)[0].name().to_owned();
-    let report = async |in_use: Option<Vec<String>>| {
-        let set = |node: &mut k8s_openapi::api::core::v1::Node| {
-            node.status.get_or_insert_default().volumes_in_use.clone_from(&in_use);
-            true
-        };
-        let options = WriteOptions::default();
-        cluster.registry.modify_status(&kinds::NODE, "", &name, &options, set).await.unwrap();
-    };
-    report(Some(vec![format!("kubernetes.io/csi/{DRIVER}^h")])).await;
-    delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "data").await;
+    let report = |in_use: Value| cluster.set_status(&kinds::NODE, "n1", "volumesInUse", in_use);
+    report(json!([format!("kubernetes.io/csi/{DRIVER}^h")])).await;
+    cluster.force_delete(&kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
     let status = |c: &Cluster| volumes(c)[0]["status"].clone();
     cluster.until("it waits", |c| status(c)["message"].to_string().contains("to unmount")).await;
     assert_ne!(status(&cluster)["phase"], "Released");
-    report(None).await;
+    report(Value::Null).await;
     cluster.until("it is released", |c| status(c)["phase"] == "Released").await;
     leader.stop().await.unwrap();
 }

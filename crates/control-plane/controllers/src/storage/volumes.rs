@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use quorate_objects::storage::{self, CLEANUP_NODE, DATA_FINALIZER, VOLUME_PROTECTION};
 use quorate_objects::{csi, kinds, node};
-use quorate_registry::{EventType, ObjectEvent, Propagation};
+use quorate_registry::{EventType, ObjectEvent};
 
 use super::claims::HOLLOW;
 use super::swap::replaced_by;
@@ -36,15 +36,10 @@ fn has_external_deleter(volume: &PersistentVolume) -> bool {
 }
 
 pub struct Volumes {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 impl Volumes {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     /// The phase that the PV should have: "Available", "Bound" or "Released".
     fn phase(&self, volume: &PersistentVolume) -> &'static str {
         let Some(reference) = storage::claim_ref(volume) else { return "Available" };
@@ -77,9 +72,7 @@ impl Volumes {
         let spec = volume.spec.clone().unwrap_or_default();
         match spec.persistent_volume_reclaim_policy.as_deref() {
             Some("Delete") if storage::docker_volume(volume).is_some() => {
-                let kind = &kinds::PERSISTENT_VOLUME;
-                let propagation = Propagation::Background;
-                self.context.delete(kind, &volume.metadata, None, propagation).await?;
+                self.context.remove(&kinds::PERSISTENT_VOLUME, &volume.metadata).await?;
                 Ok(None)
             }
             Some("Delete") if has_external_deleter(volume) => {
@@ -175,11 +168,7 @@ impl Controller for Volumes {
             return Vec::new();
         }
         let Ok(claim) = object.typed::<PersistentVolumeClaim>() else { return Vec::new() };
-        let key = |name: &str| Key {
-            kind: &kinds::PERSISTENT_VOLUME,
-            namespace: String::new(),
-            name: name.to_owned(),
-        };
+        let key = |name: &str| Key::new(&kinds::PERSISTENT_VOLUME, "", name);
         let Some(name) = storage::volume_of(&claim) else { return Vec::new() };
         let volume = self.context.get::<PersistentVolume>("", name);
         std::iter::once(name).chain(volume.as_deref().and_then(replaced_by)).map(key).collect()
@@ -190,7 +179,7 @@ impl Controller for Volumes {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(volume) = self.context.get::<PersistentVolume>("", &key.name) else {
+        let Some(volume) = self.context.find::<PersistentVolume>(key) else {
             return Ok(Requeue::Done);
         };
         let phase = self.phase(&volume);

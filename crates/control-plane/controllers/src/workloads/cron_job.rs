@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, CronJobStatus, Job};
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use quorate_objects::schedule::Schedule;
-use quorate_objects::{Typed, job, kinds, pod, time};
-use quorate_registry::{EventType, ObjectEvent, Propagation};
+use quorate_objects::{job, kinds, pod, time};
+use quorate_registry::{EventType, ObjectEvent};
 
+use crate::framework::context::reference_to;
 use crate::framework::{
     Context, Controller, ControllerError, Key, Requeue, controller_key, key_of,
 };
@@ -93,17 +93,6 @@ fn new_job(owner: &CronJob, at: Timestamp) -> Job {
     }
 }
 
-fn reference(one: &Job) -> ObjectReference {
-    ObjectReference {
-        api_version: Some(Job::kind().api_version()),
-        kind: Some(Job::kind().kind.to_owned()),
-        namespace: one.metadata.namespace.clone(),
-        name: one.metadata.name.clone(),
-        uid: one.metadata.uid.clone(),
-        ..ObjectReference::default()
-    }
-}
-
 /// The names in `status.active` whose Jobs no longer exist.
 fn missing_jobs<'a>(owner: &'a CronJob, jobs: &[Arc<Job>]) -> Vec<&'a str> {
     let listed = owner.status.iter().flat_map(|status| status.active.iter().flatten());
@@ -113,9 +102,7 @@ fn missing_jobs<'a>(owner: &'a CronJob, jobs: &[Arc<Job>]) -> Vec<&'a str> {
 
 impl CronJobs {
     fn jobs(&self, owner: &CronJob) -> Vec<Arc<Job>> {
-        let uid = owner.metadata.uid.as_deref().unwrap_or_default();
-        let mut jobs = self.context.owned::<Job>(&owner.metadata);
-        jobs.retain(|one| pod::controller_of(&one.metadata).is_some_and(|o| o.uid == uid));
+        let mut jobs = self.context.controlled::<Job>(&owner.metadata);
         jobs.sort_by_key(|one| {
             let created = one.metadata.creation_timestamp.as_ref().map(|t| t.0);
             (created, one.metadata.name.clone())
@@ -124,7 +111,7 @@ impl CronJobs {
     }
 
     async fn delete(&self, owner: &CronJob, one: &Job) -> Result<(), ControllerError> {
-        self.context.delete(&kinds::JOB, &one.metadata, None, Propagation::Background).await?;
+        self.context.remove(&kinds::JOB, &one.metadata).await?;
         let name = one.metadata.name.as_deref().unwrap_or_default();
         let text = format!("Deleted job {name}");
         self.context.event(owner, EventType::Normal, "SuccessfulDelete", &text);
@@ -191,17 +178,6 @@ impl CronJobs {
         }
     }
 
-    fn schedule(&self, owner: &CronJob, spec: &CronJobSpec) -> Option<Schedule> {
-        match Schedule::parse(&spec.schedule, spec.time_zone.as_deref()) {
-            Ok(schedule) => Some(schedule),
-            Err(error) => {
-                let text = format!("unparseable schedule {:?}: {error}", spec.schedule);
-                self.context.event(owner, EventType::Warning, "UnparseableSchedule", &text);
-                None
-            }
-        }
-    }
-
     /// Starts the run that is due, if any, and records it in the status. Returns the time until the
     /// next run.
     async fn advance(
@@ -212,9 +188,14 @@ impl CronJobs {
         now: Timestamp,
     ) -> Result<Option<Duration>, ControllerError> {
         let spec = &owner.spec;
-        let Some(schedule) = self.schedule(owner, spec).filter(|_| spec.suspend != Some(true))
-        else {
-            return Ok(None);
+        let schedule = match Schedule::parse(&spec.schedule, spec.time_zone.as_deref()) {
+            Ok(_) if spec.suspend == Some(true) => return Ok(None),
+            Ok(schedule) => schedule,
+            Err(error) => {
+                let text = format!("unparseable schedule {:?}: {error}", spec.schedule);
+                self.context.event(owner, EventType::Warning, "UnparseableSchedule", &text);
+                return Ok(None);
+            }
         };
         let created = owner.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
         let last = status.last_schedule_time.as_ref().map(|time| time.0);
@@ -265,18 +246,13 @@ impl Controller for CronJobs {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(owner) = self.context.get::<CronJob>(&key.namespace, &key.name) else {
-            return Ok(Requeue::Done);
-        };
-        if owner.metadata.deletion_timestamp.is_some() {
-            return Ok(Requeue::Done);
-        }
+        let Some(owner) = self.context.live::<CronJob>(key) else { return Ok(Requeue::Done) };
         let jobs = self.jobs(&owner);
         self.clean_up(&owner, &jobs).await?;
         let active: Vec<Arc<Job>> =
             jobs.iter().filter(|one| !job::is_finished(one)).cloned().collect();
         let mut status = owner.status.clone().unwrap_or_default();
-        let references: Vec<_> = active.iter().map(|one| reference(one)).collect();
+        let references: Vec<_> = active.iter().map(|one| reference_to(&**one)).collect();
         status.active = Some(references).filter(|list| !list.is_empty());
         let done = jobs.iter().filter(|one| job::has_condition(one, job::COMPLETE));
         let done = done.filter_map(|one| one.status.as_ref()?.completion_time.clone()).max();

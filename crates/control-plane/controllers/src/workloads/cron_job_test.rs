@@ -1,4 +1,3 @@
-use quorate_registry::WriteOptions;
 use serde_json::json;
 
 use super::*;
@@ -74,34 +73,21 @@ async fn two_runs(settings: serde_json::Value) -> [Vec<String>; 2] {
     let cluster = Cluster::new(0).await;
     let context = cluster.context();
     let controller = CronJobs { context: Arc::clone(&context) };
-    let mut owner = json!({"apiVersion": "batch/v1", "kind": "CronJob",
-        "metadata": {"name": "backup", "namespace": "default"}, "spec": settings});
+    let mut owner = json!({"spec": settings});
     owner["spec"]["schedule"] = json!("@every 1h");
     owner["spec"]["jobTemplate"] = json!({"spec": fake::job("backup", "runs", &json!({}))["spec"]});
-    let created = cluster.create(owner).await;
-    let (key, options) = (key_of(&created), WriteOptions::default());
+    cluster.add(&kinds::CRON_JOB, "backup", owner).await;
     let mut runs = [Vec::new(), Vec::new()];
     // Backdating the last run makes the next one due: 30 minutes ago, then 10 minutes ago.
     for (minutes, names) in [90, 70].into_iter().zip(&mut runs) {
         let last = time::timestamp() - SignedDuration::from_mins(minutes);
-        let backdate = |owner: &mut CronJob| {
-            owner.status.get_or_insert_default().last_schedule_time = Some(Time(last));
-            true
-        };
-        let kind = &kinds::CRON_JOB;
-        cluster
-            .registry
-            .modify_status(kind, "default", "backup", &options, backdate)
-            .await
-            .unwrap();
+        cluster.set_status(&kinds::CRON_JOB, "backup", "lastScheduleTime", json!(Time(last))).await;
         // The first pass starts the run, and the second lists its Job as active.
         for _ in 0..2 {
-            cluster.settle().await;
             let owner = context.get::<CronJob>("default", "backup").unwrap();
             assert!(missing_jobs(&owner, &controller.jobs(&owner)).is_empty());
-            controller.reconcile(&key).await.unwrap();
+            cluster.resync(&controller).await;
         }
-        cluster.settle().await;
         let owner = context.get::<CronJob>("default", "backup").unwrap();
         names.extend(controller.jobs(&owner).iter().filter_map(|one| one.metadata.name.clone()));
         let active = owner.status.clone().unwrap().active.unwrap_or_default();

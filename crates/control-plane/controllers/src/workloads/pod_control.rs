@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_objects::{MAX_REPLICAS, Selector, Typed, kinds, pod};
-use quorate_registry::{EventType, ObjectEvent, Propagation};
+use quorate_registry::{EventType, ObjectEvent};
 
 use crate::framework::{Context, ControllerError, Key, controller_key, key_of};
 
@@ -196,7 +196,7 @@ impl<T: Typed> Workload<'_, T> {
     pub async fn delete(&self, pods: &[Arc<Pod>]) -> Result<(), ControllerError> {
         let results = join_all(pods.iter().map(|object| async {
             let meta = &object.metadata;
-            self.context.delete(&kinds::POD, meta, None, Propagation::Background).await?;
+            self.context.remove(&kinds::POD, meta).await?;
             let message = format!("Deleted pod: {}", meta.name.as_deref().unwrap_or_default());
             self.event(EventType::Normal, "SuccessfulDelete", &message);
             Ok(())
@@ -256,6 +256,23 @@ pub(crate) fn key<T: Typed>(object: &T) -> Key {
         namespace: meta.namespace.clone().unwrap_or_default(),
         name: meta.name.clone().unwrap_or_default(),
     }
+}
+
+/// A pod from `template` that `owner` controls, with the owner's name as the prefix of its own.
+pub(crate) fn new_pod<T: Typed>(owner: &T, template: &PodTemplateSpec) -> Pod {
+    let (mut object, meta) = (pod::from_template(template), owner.metadata());
+    object.metadata.generate_name = Some(format!("{}-", meta.name.as_deref().unwrap_or_default()));
+    object.metadata.namespace.clone_from(&meta.namespace);
+    object.metadata.owner_references = Some(vec![pod::controller_reference(owner)]);
+    object
+}
+
+/// When a terminated pod finished, falling back to its creation time.
+pub(crate) fn ended_at(object: &Pod) -> Option<Timestamp> {
+    let ended = pod::container_statuses(object)
+        .filter_map(|c| c.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref())
+        .map(|time| time.0);
+    ended.max().or(object.metadata.creation_timestamp.as_ref().map(|time| time.0))
 }
 
 /// Time until the pod passes `minReadySeconds`, or `None` if it is not ready.

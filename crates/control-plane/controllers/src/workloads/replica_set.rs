@@ -133,14 +133,11 @@ pub fn status<T: Replicated>(
     let waits: Vec<Duration> =
         active.iter().filter_map(|p| until_available(p, min_ready, now)).collect();
     let old = set.status().map(Cow::into_owned).unwrap_or_default();
+    let labeled =
+        active.iter().filter(|p| fully_labeled.matches_labels(p.metadata.labels.as_ref()));
     let status = ReplicaSetStatus {
         replicas: count(active.len()),
-        fully_labeled_replicas: Some(count(
-            active
-                .iter()
-                .filter(|p| fully_labeled.matches_labels(p.metadata.labels.as_ref()))
-                .count(),
-        )),
+        fully_labeled_replicas: Some(count(labeled.count())),
         ready_replicas: Some(count(waits.len())),
         available_replicas: Some(count(waits.iter().filter(|w| w.is_zero()).count())),
         observed_generation: set.metadata().generation,
@@ -148,6 +145,16 @@ pub fn status<T: Replicated>(
     };
     let next = waits.into_iter().filter(|wait| !wait.is_zero()).min();
     (status, next)
+}
+
+fn failure(reason: &str, message: String, now: Timestamp) -> ReplicaSetCondition {
+    ReplicaSetCondition {
+        type_: Some(REPLICA_FAILURE.to_owned()),
+        status: Some("True".to_owned()),
+        reason: Some(reason.to_owned()),
+        message: Some(message),
+        last_transition_time: Some(Time(now)),
+    }
 }
 
 /// Sets ReplicaFailure on the first failure and clears it on success. Later failures leave it
@@ -163,13 +170,10 @@ fn set_failure(
     let present = conditions.iter().any(is_failure);
     match scaled {
         Ok(()) => conditions.retain(|one| !is_failure(one)),
-        Err(error) if !present && !error.is_benign() => conditions.push(ReplicaSetCondition {
-            type_: Some(REPLICA_FAILURE.to_owned()),
-            status: Some("True".to_owned()),
-            reason: Some(if creating { FAILED_CREATE } else { "FailedDelete" }.to_owned()),
-            message: Some(error.to_string()),
-            last_transition_time: Some(Time(now)),
-        }),
+        Err(error) if !present && !error.is_benign() => {
+            let reason = if creating { FAILED_CREATE } else { "FailedDelete" };
+            conditions.push(failure(reason, error.to_string(), now));
+        }
         Err(_) => {}
     }
     status.conditions = Some(conditions).filter(|all| !all.is_empty());
@@ -182,14 +186,8 @@ fn set_waiting(status: &mut ReplicaSetStatus, why: Option<&str>, now: Timestamp)
         Some(_) => one.type_.as_deref() != Some(REPLICA_FAILURE) || one.message.as_deref() == why,
         None => one.reason.as_deref() != Some(pod_data::WAITING),
     });
-    if why.is_some() && conditions.iter().all(|one| one.message.as_deref() != why) {
-        conditions.push(ReplicaSetCondition {
-            type_: Some(REPLICA_FAILURE.to_owned()),
-            status: Some("True".to_owned()),
-            reason: Some(pod_data::WAITING.to_owned()),
-            message: why.map(str::to_owned),
-            last_transition_time: Some(Time(now)),
-        });
+    if let Some(why) = why.filter(|_| conditions.iter().all(|one| one.message.as_deref() != why)) {
+        conditions.push(failure(pod_data::WAITING, why.to_owned(), now));
     }
     status.conditions = Some(conditions).filter(|all| !all.is_empty());
 }
@@ -202,13 +200,7 @@ pub(crate) fn cannot_create<T: Replicated>(set: &T) -> bool {
 }
 
 fn new_pod<T: Replicated>(set: &T) -> Option<Pod> {
-    let template = set.template()?;
-    let mut object = pod::from_template(template);
-    let name = set.metadata().name.as_deref().unwrap_or_default();
-    object.metadata.generate_name = Some(format!("{name}-"));
-    object.metadata.namespace.clone_from(&set.metadata().namespace);
-    object.metadata.owner_references = Some(vec![pod::controller_reference(set)]);
-    Some(object)
+    set.template().map(|template| pod_control::new_pod(set, template))
 }
 
 #[async_trait]
@@ -226,7 +218,7 @@ impl<T: Replicated> Controller for Replicas<T> {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(set) = self.context.get::<T>(&key.namespace, &key.name) else {
+        let Some(set) = self.context.find::<T>(key) else {
             return Ok(Requeue::Done);
         };
         let Some(selector) = set.selector() else {

@@ -4,11 +4,9 @@ use serde_json::{Value, json};
 use super::*;
 
 fn set(replicas: i32) -> ReplicaSet {
-    serde_json::from_value(json!({
-        "metadata": {"name": "web", "namespace": "default", "uid": "mine"},
-        "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": "web"}}},
-    }))
-    .unwrap()
+    let mut value = crate::fake::replica_set("web", replicas.into());
+    value["metadata"]["uid"] = json!("mine");
+    serde_json::from_value(value).unwrap()
 }
 
 /// A pod that matches the set. An empty `owner` makes it an orphan.
@@ -39,19 +37,15 @@ fn names(pods: &[Arc<Pod>]) -> Vec<&str> {
 fn counts_only_active_owned_pods() {
     let deleting =
         |v: &mut Value| v["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
-    let claim = pod_control::claim(
-        &set(5),
-        &set(5).selector().unwrap(),
-        vec![
-            pod("ours", "mine", |_| {}),
-            pod("orphan", "", |_| {}),
-            pod("foreign", "other", |_| {}),
-            pod("failed", "mine", |v| v["status"]["phase"] = json!("Failed")),
-            pod("going", "mine", deleting),
-            pod("relabelled", "mine", |v| v["metadata"]["labels"] = json!({})),
-        ],
-        |_| true,
-    );
+    let pods = vec![
+        pod("ours", "mine", |_| {}),
+        pod("orphan", "", |_| {}),
+        pod("foreign", "other", |_| {}),
+        pod("failed", "mine", |v| v["status"]["phase"] = json!("Failed")),
+        pod("going", "mine", deleting),
+        pod("relabelled", "mine", |v| v["metadata"]["labels"] = json!({})),
+    ];
+    let claim = pod_control::claim(&set(5), &set(5).selector().unwrap(), pods, |_| true);
     assert_eq!(names(&claim.adopt), ["orphan"]);
     assert_eq!(names(&claim.release), ["relabelled"]);
     let plan = plan(&set(5), claim.owned);
@@ -157,7 +151,5 @@ fn shared_slots_are_freed_before_the_highest() {
         pod(name, "mine", |one| one["metadata"]["annotations"] = json!({"quorate.dev/slot": slot}))
     };
     let pods = [("a", "1"), ("b", "1"), ("c", "2"), ("d", "2"), ("e", "3"), ("f", "4")];
-    let deleted = planned(3, pods.map(in_slot).into()).delete;
-    let names: Vec<_> = deleted.iter().filter_map(|one| one.metadata.name.as_deref()).collect();
-    assert_eq!(names, ["c", "a", "f"]);
+    assert_eq!(names(&planned(3, pods.map(in_slot).into()).delete), ["c", "a", "f"]);
 }

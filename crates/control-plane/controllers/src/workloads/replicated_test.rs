@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::*;
-use crate::fake::{Cluster, deployment, manifest, options, template};
+use crate::fake::{Cluster, manifest, options, replica_set, template};
 use crate::manager::LeaderOptions;
 
 static RC: &Kind = &kinds::REPLICATION_CONTROLLER;
@@ -21,16 +21,6 @@ static RC: &Kind = &kinds::REPLICATION_CONTROLLER;
 fn controller(replicas: i32) -> Value {
     let spec = json!({"replicas": replicas, "template": template("web", "a")});
     manifest(RC, "web", json!({"spec": spec}))
-}
-
-fn replica_set(name: &str) -> Value {
-    let mut value = deployment(name, 2, "a");
-    value["kind"] = json!("ReplicaSet");
-    value
-}
-
-fn status_of(cluster: &Cluster, kind: &'static Kind, name: &str) -> Value {
-    cluster.get(kind, name).unwrap()["status"].clone()
 }
 
 /// The names of the active pods that a ReplicationController controls.
@@ -73,7 +63,7 @@ async fn rc_adopts_releases_scales_and_cascades() {
     cluster.create(controller(3)).await;
     let expected = json!({"replicas": 3, "fullyLabeledReplicas": 3, "readyReplicas": 3,
         "availableReplicas": 3, "observedGeneration": 1});
-    cluster.until("three are available", |c| status_of(c, RC, "web") == expected).await;
+    cluster.until("three are available", |c| c.status(RC, "web") == expected).await;
     assert_eq!(cluster.active().len(), 3);
     assert!(controlled(&cluster).contains(&"orphan".to_owned()));
 
@@ -101,12 +91,10 @@ async fn hpa_and_pdb_use_rc_scale() {
     let target = json!({"apiVersion": "v1", "kind": "ReplicationController", "name": "web"});
     let spec = json!({"scaleTargetRef": target, "minReplicas": 3, "maxReplicas": 5});
     cluster.add(&kinds::HORIZONTAL_POD_AUTOSCALER, "web", json!({"spec": spec})).await;
-    cluster
-        .until("one of three may be evicted", |c| {
-            let status = status_of(c, &kinds::POD_DISRUPTION_BUDGET, "web");
-            status["expectedPods"] == 3 && status["disruptionsAllowed"] == 1
-        })
-        .await;
+    let allows_one =
+        |status: Value| status["expectedPods"] == 3 && status["disruptionsAllowed"] == 1;
+    let status = |c: &Cluster| c.status(&kinds::POD_DISRUPTION_BUDGET, "web");
+    cluster.until("one of three may be evicted", |c| allows_one(status(c))).await;
     leader.stop().await.unwrap();
 }
 
@@ -167,11 +155,11 @@ async fn webhook_outage_affects_only_matching_replica_set() {
     cluster.create(webhook_configuration()).await;
     // The hanging call occupies the only worker.
     let leader = cluster.lead_with(LeaderOptions { workers: 1, ..options() });
-    let status = |c: &Cluster, name: &str| status_of(c, &kinds::REPLICA_SET, name);
+    let status = |c: &Cluster, name: &str| c.status(&kinds::REPLICA_SET, name);
 
-    cluster.create(replica_set("guarded")).await;
+    cluster.create(replica_set("guarded", 2)).await;
     cluster.until("the call hangs", |_| webhook.called.load(Ordering::SeqCst)).await;
-    cluster.create(replica_set("other")).await;
+    cluster.create(replica_set("other", 2)).await;
     cluster.until("the other set is ready", |c| status(c, "other")["readyReplicas"] == 2).await;
 
     webhook.health.send_replace(Health::Refusing);

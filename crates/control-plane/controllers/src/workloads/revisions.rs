@@ -12,7 +12,6 @@ use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use quorate_objects::{Typed, kinds, pod};
-use quorate_registry::Propagation;
 use serde_json::{Value, json};
 
 use crate::framework::{Context, ControllerError};
@@ -185,8 +184,7 @@ pub(crate) async fn clean_up(
     let unused: Vec<_> = history.all.iter().filter(|one| !live.contains(name(one))).collect();
     let excess = unused.len().saturating_sub(limit);
     for old in &unused[..excess] {
-        let kind = &kinds::CONTROLLER_REVISION;
-        context.delete(kind, &old.metadata, None, Propagation::Background).await?;
+        context.remove(&kinds::CONTROLLER_REVISION, &old.metadata).await?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::{kinds, pod};
 use quorate_registry::succession::{RERUN_IF_DELETED, is_awaited, obstacle};
-use quorate_registry::{DeleteOptions, Registry, WriteOptions};
+use quorate_registry::{DeleteOptions, Registry};
 use serde_json::{Value, json};
 
 use crate::fake::{self, Cluster};
@@ -48,17 +48,14 @@ async fn only_a_successor_waits() {
     let other = workload(&cluster, "other", "Recreate").await;
     let rolling = workload(&cluster, "rolling", "RollingUpdate").await;
     cluster.create(db.clone()).await;
-    cluster.delete(&kinds::POD, "db", DeleteOptions::default()).await;
-    cluster.settle().await;
+    cluster.remove(&kinds::POD, "db").await;
     assert!(waits(&registry, &db) && is_awaited(&registry, &typed(&db)));
     assert!(!waits(&registry, &other));
 
     cluster.scale("db", 2).await;
-    cluster.settle().await;
     assert!(!waits(&registry, &db) && !is_awaited(&registry, &typed(&db)));
 
-    cluster.delete(&kinds::DEPLOYMENT, "db", DeleteOptions::default()).await;
-    cluster.settle().await;
+    cluster.remove(&kinds::DEPLOYMENT, "db").await;
     assert!(waits(&registry, &other), "it may be the same service under a new name");
     assert!(is_awaited(&registry, &typed(&db)));
     assert!(!waits(&registry, &rolling));
@@ -71,9 +68,7 @@ async fn finalizer_delays_no_successor() {
     db["metadata"]["finalizers"] = json!(["example.com/keep"]);
     cluster.create(db.clone()).await;
     assert!(waits(&registry, &db));
-    let force = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
-    cluster.delete(&kinds::POD, "db", force).await;
-    cluster.settle().await;
+    cluster.force_delete(&kinds::POD, "db").await;
     assert!(!waits(&registry, &db));
 }
 
@@ -82,13 +77,12 @@ async fn force_deleted_writer_stays_until_it_has_stopped() {
     let (cluster, registry) = cluster().await;
     let db = workload(&cluster, "db", "Recreate").await;
     let rolling = workload(&cluster, "rolling", "RollingUpdate").await;
-    let mut machine = cluster.create(fake::node("n")).await.value();
-    machine["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
-    registry.update_status(machine, &WriteOptions::default()).await.unwrap();
+    cluster.create(fake::node("n")).await;
+    let conditions = json!([{"type": "Ready", "status": "True"}]);
+    cluster.set_status(&kinds::NODE, "n", "conditions", conditions).await;
     let agent = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     let user = DeleteOptions { user: Some(Arc::default()), ..agent.clone() };
     let removes = async |name: &str, options: &DeleteOptions| {
-        cluster.settle().await;
         let deleted = registry.delete(&kinds::POD, "default", name, options).await.unwrap();
         cluster.settle().await;
         deleted.gone
@@ -104,7 +98,7 @@ async fn force_deleted_writer_stays_until_it_has_stopped() {
     graceless["spec"]["terminationGracePeriodSeconds"] = json!(0);
     cluster.create(graceless).await;
     assert!(!removes("db", &DeleteOptions::default()).await);
-    registry.delete(&kinds::NODE, "", "n", &DeleteOptions::default()).await.unwrap();
+    cluster.remove(&kinds::NODE, "n").await;
     assert!(removes("db", &user).await && !waits(&registry, &db));
 }
 

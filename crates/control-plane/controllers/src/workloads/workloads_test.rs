@@ -5,10 +5,11 @@ use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::{kinds, pod};
-use quorate_registry::{DeleteOptions, Object, Propagation};
+use quorate_registry::{Object, Propagation};
 use serde_json::{Value, json};
 
-use crate::fake::{Cluster, daemon_set, job, options, stateful_set};
+use crate::fake::{self, Cluster, daemon_set, image, job, stateful_set};
+use crate::{ControllerManager, LeaderOptions};
 
 fn ready_names(cluster: &Cluster) -> Vec<String> {
     let active = cluster.active();
@@ -16,8 +17,12 @@ fn ready_names(cluster: &Cluster) -> Vec<String> {
     ready.filter_map(|object| object.metadata.name.clone()).collect()
 }
 
-fn image(object: &Pod) -> &str {
-    object.spec.as_ref().and_then(|s| s.containers[0].image.as_deref()).unwrap_or_default()
+/// Two nodes, whose terminating pods are force-deleted as soon as they are unreachable.
+async fn force_deleting() -> (Cluster, ControllerManager) {
+    let cluster = Cluster::new(2).await;
+    let force_delete_after = std::time::Duration::ZERO;
+    let leader = cluster.lead_with(LeaderOptions { force_delete_after, ..fake::options() });
+    (cluster, leader)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,7 +56,7 @@ async fn stateful_set_creates_updates_and_rolls_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slots_survive_rollouts_and_scaling() {
     let (cluster, leader) = Cluster::running(2).await;
-    let mut web = crate::fake::deployment("web", 4, "a");
+    let mut web = fake::deployment("web", 4, "a");
     web["spec"]["template"]["metadata"]["annotations"] = json!({"quorate.dev/slot": "1"});
     cluster.create(web).await;
     let has = |c: &Cluster, wanted: &str, expected: &[u32]| {
@@ -77,7 +82,7 @@ async fn equivalent_quantity_triggers_no_rollout() {
         let volume = json!({"name": "tmp", "emptyDir": {"sizeLimit": size}});
         owner["spec"]["template"]["spec"]["volumes"] = json!([volume]);
     };
-    for mut owner in [crate::fake::deployment("web", 1, "a"), daemon_set("log", "a")] {
+    for mut owner in [fake::deployment("web", 1, "a"), daemon_set("log", "a")] {
         resize(&mut owner, "1024Mi");
         cluster.create(owner).await;
     }
@@ -123,11 +128,8 @@ async fn scale_down_deletes_only_removed_pods_pvcs() {
     hold(json!(["example.com/hold"])).await;
     scale(1).await;
     let goes = |c: &Cluster| find(c, &kinds::POD, "db-1").is_some_and(|pod| pod.is_deleting());
-    cluster
-        .until("the pod stops, and the claim is its", |c| {
-            goes(c) && owners(&claim()) == [pod.uid()]
-        })
-        .await;
+    let follows = |c: &Cluster| goes(c) && owners(&claim()) == [pod.uid()];
+    cluster.until("the pod stops, and the claim is its", follows).await;
     scale(2).await;
     cluster.until("the claim is wanted again", |_| owners(&claim()).is_empty()).await;
     hold(json!([])).await;
@@ -150,10 +152,7 @@ fn owners(object: &Object) -> Vec<&str> {
 /// A pod on an unreachable node may still run, so it holds its name until the node recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stateful_set_never_duplicates_pod_identity() {
-    let cluster = Cluster::new(2).await;
-    let mut quick = options();
-    quick.force_delete_after = std::time::Duration::ZERO;
-    let leader = cluster.lead_with(quick);
+    let (cluster, leader) = force_deleting().await;
     // No PVCs, because they would pin the pods to their nodes.
     let mut db = stateful_set("db", 2, "a");
     db["spec"]["volumeClaimTemplates"].take();
@@ -165,7 +164,7 @@ async fn stateful_set_never_duplicates_pod_identity() {
     cluster.silence(&[&node], true);
     cluster.until("it is being deleted", |c| find(c).unwrap().is_deleting()).await;
     // Meanwhile, a Deployment's pods, which have no fixed names, start on the other node.
-    cluster.create(crate::fake::deployment("web", 2, "a")).await;
+    cluster.create(fake::deployment("web", 2, "a")).await;
     let web = |c: &Cluster| ready_names(c).iter().filter(|name| name.starts_with("web")).count();
     cluster.until("others run", |c| web(c) == 2).await;
     assert_eq!(find(&cluster).unwrap().uid(), before.uid(), "the name is still held");
@@ -184,9 +183,7 @@ async fn stateful_set_never_duplicates_pod_identity() {
     };
     cluster.change(&kinds::NODE, &node, add).await;
     let other = |c: &Cluster| find(c).is_some_and(|new| new.uid() != object.uid());
-    cluster
-        .until("it runs elsewhere", |c| other(c) && ready_names(c).contains(&"db-0".into()))
-        .await;
+    cluster.until("it has moved", |c| other(c) && ready_names(c).contains(&"db-0".into())).await;
     leader.stop().await.unwrap();
 }
 
@@ -203,18 +200,12 @@ async fn daemon_set_covers_existing_and_new_nodes() {
     cluster.add_node("n4").await;
     cluster.until("four", |c| nodes(c).len() == 4).await;
     cluster.set_image(&kinds::DAEMON_SET, "log", "b").await;
-    cluster
-        .until("all are b", |c| {
-            nodes(c).len() == 4 && c.active().iter().all(|object| image(object) == "b")
-        })
-        .await;
+    let are_b = |c: &Cluster| c.active().iter().all(|object| image(object) == "b");
+    cluster.until("all are b", |c| nodes(c).len() == 4 && are_b(c)).await;
     // A DaemonSet pod is neither evicted nor replaced when its node is unreachable.
     let before: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
     cluster.silence(&["n4"], true);
-    let lost = |c: &Cluster| {
-        let node = c.registry.cache().get(&kinds::NODE, "", "n4").unwrap().value();
-        node["status"]["conditions"][0]["status"] == json!("Unknown")
-    };
+    let lost = |c: &Cluster| c.condition(&kinds::NODE, "n4", "Ready")["status"] == "Unknown";
     cluster.until("n4 is lost", lost).await;
     cluster.settle().await;
     let after: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
@@ -225,11 +216,7 @@ async fn daemon_set_covers_existing_and_new_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_complete_fail_and_expire() {
     let (cluster, leader) = Cluster::running(2).await;
-    let ended = |c: &Cluster, name: &str, condition: &str| {
-        let job = c.get(&kinds::JOB, name).unwrap_or_default();
-        let conditions = job["status"]["conditions"].as_array().cloned().unwrap_or_default();
-        conditions.iter().any(|one| one["type"] == condition && one["status"] == "True")
-    };
+    let ended = |c: &Cluster, name, how| c.condition(&kinds::JOB, name, how)["status"] == "True";
     let spec = json!({"completions": 4, "parallelism": 2, "completionMode": "Indexed"});
     cluster.create(job("sum", "exits:0", &spec)).await;
     cluster.until("it is complete", |c| ended(c, "sum", "Complete")).await;
@@ -247,7 +234,7 @@ async fn jobs_complete_fail_and_expire() {
     cluster.until("three failures are counted", counted).await;
     // Background deletion removes the pods despite the tracking finalizer.
     for name in ["sum", "bad"] {
-        cluster.delete(&kinds::JOB, name, DeleteOptions::default()).await;
+        cluster.remove(&kinds::JOB, name).await;
     }
     cluster.until("nothing is left", |c| c.list(&kinds::POD).is_empty()).await;
     cluster.create(job("brief", "exits:0", &json!({"ttlSecondsAfterFinished": 0}))).await;
@@ -267,10 +254,7 @@ fn evicted_at_once(mut workload: Value) -> Value {
 /// The pod failure policy can ignore the eviction through the DisruptionTarget condition.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failure_policy_ignores_node_loss() {
-    let cluster = Cluster::new(2).await;
-    let mut quick = options();
-    quick.force_delete_after = std::time::Duration::ZERO;
-    let leader = cluster.lead_with(quick);
+    let (cluster, leader) = force_deleting().await;
     let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
     let spec = json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}});
     cluster.create(evicted_at_once(job("sum", "runs", &spec))).await;
@@ -290,13 +274,10 @@ async fn failure_policy_ignores_node_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removes_tracking_finalizer_without_job() {
     let cluster = Cluster::new(1).await;
-    let mut left = json!({"apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": "left", "namespace": "default",
-            "finalizers": ["batch.kubernetes.io/job-tracking"]},
-        "spec": {"containers": [{"name": "c", "image": "runs"}]}});
+    let mut left = fake::bare_pod("left", "runs");
+    left["metadata"]["finalizers"] = json!(["batch.kubernetes.io/job-tracking"]);
     cluster.create(left.clone()).await;
-    cluster.delete(&kinds::POD, "left", DeleteOptions::default()).await;
-    cluster.settle().await;
+    cluster.remove(&kinds::POD, "left").await;
     assert!(cluster.get(&kinds::POD, "left").is_some(), "its finalizer holds it");
     let leader = cluster.lead();
     cluster.until("the node is ready", |c| c.all_nodes_are("True")).await;
@@ -322,11 +303,9 @@ async fn job_survives_node_failure() {
     cluster.until("it runs", |c| c.ready() == 1).await;
     let node = pod::node_name(&cluster.active()[0]).unwrap().to_owned();
     cluster.silence(&[&node], true);
+    let has_moved = |pod: &Pod| pod::node_name(pod).is_some_and(|at| at != node);
     cluster
-        .until("it runs elsewhere", |c| {
-            let active = c.active();
-            active.len() == 1 && pod::node_name(&active[0]).is_some_and(|at| at != node)
-        })
+        .until("it runs elsewhere", |c| matches!(&c.active()[..], [pod] if has_moved(pod)))
         .await;
     let failed = |c: &Cluster| c.get(&kinds::JOB, "long").unwrap()["status"]["failed"] == json!(1);
     cluster.until("the lost one is counted", failed).await;
@@ -339,21 +318,15 @@ async fn job_survives_node_failure() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deployment_reports_quota_rejection() {
     let (cluster, leader) = Cluster::running(2).await;
-    let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota",
-        "metadata": {"name": "few", "namespace": "default"}, "spec": {"hard": {"pods": "2"}}});
-    cluster.create(quota).await;
-    cluster.create(crate::fake::deployment("web", 4, "a")).await;
-    let failure = |c: &Cluster| {
-        let value = c.get(&kinds::DEPLOYMENT, "web").unwrap_or_default();
-        let all = value["status"]["conditions"].as_array().cloned().unwrap_or_default();
-        all.into_iter().find(|one| one["type"] == "ReplicaFailure")
-    };
-    cluster.until("it says so", |c| failure(c).is_some() && c.ready() == 2).await;
-    let said = failure(&cluster).unwrap();
+    cluster.add(&kinds::RESOURCE_QUOTA, "few", json!({"spec": {"hard": {"pods": "2"}}})).await;
+    cluster.create(fake::deployment("web", 4, "a")).await;
+    let failure = |c: &Cluster| c.condition(&kinds::DEPLOYMENT, "web", "ReplicaFailure");
+    cluster.until("it says so", |c| failure(c).is_object() && c.ready() == 2).await;
+    let said = failure(&cluster);
     assert_eq!((&said["status"], &said["reason"]), (&json!("True"), &json!("FailedCreate")));
     assert!(said["message"].as_str().unwrap().contains("exceeded quota"), "{said}");
     cluster.change(&kinds::RESOURCE_QUOTA, "few", |q| q["spec"]["hard"]["pods"] = json!("9")).await;
-    cluster.until("it is over", |c| failure(c).is_none() && c.ready() == 4).await;
+    cluster.until("it is over", |c| failure(c).is_null() && c.ready() == 4).await;
     leader.stop().await.unwrap();
 }
 
@@ -370,17 +343,12 @@ async fn success_policy_completes_job() {
         labels[quorate_objects::job::COMPLETION_INDEX] == "1"
     });
     let name = leading.unwrap().metadata.name.clone().unwrap();
-    cluster.succeed(&name).await;
-    let reasons = |c: &Cluster| {
-        let status = c.get(&kinds::JOB, "fast").unwrap()["status"].clone();
-        let all = status["conditions"].as_array().cloned().unwrap_or_default();
-        let mut all: Vec<_> =
-            all.iter().map(|one| format!("{} {}", one["type"], one["reason"])).collect();
-        all.sort();
-        all
-    };
-    let both = ["\"Complete\" \"SuccessPolicy\"", "\"SuccessCriteriaMet\" \"SuccessPolicy\""];
-    cluster.until("it is complete", |c| reasons(c) == both).await;
+    cluster.set_status(&kinds::POD, &name, "phase", json!("Succeeded")).await;
+    for type_ in ["SuccessCriteriaMet", "Complete"] {
+        let reason = |c: &Cluster| c.condition(&kinds::JOB, "fast", type_)["reason"].take();
+        cluster.until(type_, |c| reason(c) == "SuccessPolicy").await;
+    }
+    assert!(cluster.status(&kinds::JOB, "fast")["conditions"][2].is_null());
     assert!(cluster.active().is_empty(), "nothing runs any more");
     leader.stop().await.unwrap();
 }
@@ -390,11 +358,9 @@ async fn success_policy_completes_job() {
 async fn oversized_stored_workloads_get_no_pods() {
     use quorate_store::{Store as _, TxnRequest};
     let cluster = Cluster::new(1).await;
-    let mut set = crate::fake::deployment("set", 1, "a");
-    set["kind"] = json!("ReplicaSet");
     let workloads = [
-        (crate::fake::deployment("web", 1, "a"), "replicas"),
-        (set, "replicas"),
+        (fake::deployment("web", 1, "a"), "replicas"),
+        (fake::replica_set("set", 1), "replicas"),
         (stateful_set("db", 1, "a"), "replicas"),
         (job("work", "a", &json!({"parallelism": 1})), "parallelism"),
     ];
@@ -406,7 +372,7 @@ async fn oversized_stored_workloads_get_no_pods() {
         value["metadata"].as_object_mut().unwrap().remove("resourceVersion");
         let put = TxnRequest::put(object.key().store_key(), value.to_string());
         let revision = cluster.store.txn(put).await.unwrap().revision;
-        cluster.registry.cache().wait(revision, crate::fake::WAIT_TIMEOUT).await.unwrap();
+        cluster.registry.cache().wait(revision, fake::WAIT_TIMEOUT).await.unwrap();
         stored.push((object, field));
     }
     let leader = cluster.lead();
@@ -443,7 +409,6 @@ async fn job_adopts_and_releases_pods() {
         value["metadata"]["finalizers"] = json!([]);
     };
     cluster.change(&kinds::POD, &name, orphan).await;
-    cluster.settle().await;
     cluster.until("it is adopted and tracked", |c| ties(c) == [1, 1]).await;
     cluster.change(&kinds::POD, &name, |value| value["metadata"]["labels"] = json!({})).await;
     cluster.until("it is released and replaced", |c| ties(c) == [0, 0] && c.ready() == 2).await;
@@ -460,7 +425,7 @@ async fn job_pod_does_not_block_namespace_deletion() {
     indexed["metadata"]["namespace"] = json!("n");
     cluster.create(indexed).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
-    cluster.delete(&kinds::NAMESPACE, "n", DeleteOptions::default()).await;
+    cluster.remove(&kinds::NAMESPACE, "n").await;
     cluster.until("it is gone", |c| c.get(&kinds::NAMESPACE, "n").is_none()).await;
     leader.stop().await.unwrap();
 }
@@ -488,7 +453,7 @@ async fn external_job_does_not_block_namespace_deletion() {
     });
     cluster.create(tracked).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
-    cluster.delete(&kinds::NAMESPACE, "n", DeleteOptions::default()).await;
+    cluster.remove(&kinds::NAMESPACE, "n").await;
     cluster.until("it is gone", |c| c.get(&kinds::NAMESPACE, "n").is_none()).await;
     leader.stop().await.unwrap();
 }
@@ -528,12 +493,10 @@ async fn daemon_set_continues_a_history_that_users_edited() {
     cluster.until("the first revision", |c| numbers(c) == [1]).await;
     let first = cluster.list(kind).remove(0);
     let meta = &first["metadata"];
-    let copy = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision",
-        "metadata": {"name": "log-copy", "namespace": "default", "labels": meta["labels"],
-            "ownerReferences": meta["ownerReferences"]},
-        "data": first["data"], "revision": 2});
-    cluster.create(copy).await;
-    cluster.delete(kind, meta["name"].as_str().unwrap(), DeleteOptions::default()).await;
+    let metadata = json!({"labels": meta["labels"], "ownerReferences": meta["ownerReferences"]});
+    let copy = json!({"metadata": metadata, "data": first["data"], "revision": 2});
+    cluster.add(kind, "log-copy", copy).await;
+    cluster.remove(kind, meta["name"].as_str().unwrap()).await;
     let update = |value: &mut Value| {
         value["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = json!(1);
     };

@@ -18,7 +18,7 @@ use quorate_objects::api_address::{CLASS, NAME, NAMESPACE, PORT, Unusable, is_se
 use quorate_objects::load_balancer::{announcer, condition};
 use quorate_objects::node_features::{Feature, supports};
 use quorate_objects::{kinds, node};
-use quorate_registry::{ObjectEvent, Propagation};
+use quorate_registry::ObjectEvent;
 use quorate_store::Member;
 
 pub use self::health::ApiAddressHealth;
@@ -86,9 +86,7 @@ impl ApiAddress {
 
     async fn remove(&self) -> Result<(), ControllerError> {
         for kind in [&kinds::ENDPOINTS, &kinds::SERVICE] {
-            self.context
-                .delete(kind, &meta(NAMESPACE, NAME), None, Propagation::Background)
-                .await?;
+            self.context.remove(kind, &meta(NAMESPACE, NAME)).await?;
         }
         Ok(())
     }

@@ -1,7 +1,5 @@
-use k8s_openapi::api::core::v1::Pod;
 use quorate_health::control_plane::MasterVerdict;
-use quorate_objects::{kinds, pod};
-use quorate_registry::WriteOptions;
+use quorate_objects::kinds;
 use serde_json::{Value, json};
 
 use super::*;
@@ -32,18 +30,8 @@ pub(super) fn anti_affinity(app: &str, key: &str) -> Value {
 }
 
 pub(super) async fn resize_node(cluster: &Cluster, name: &str, zone: &str, capacity: Value) {
-    let (registry, options) = (&cluster.registry, WriteOptions::default());
-    let label = |node: &mut Node| {
-        node.metadata.labels.get_or_insert_default().insert("zone".into(), zone.into());
-        true
-    };
-    registry.modify(&kinds::NODE, "", name, &options, label).await.unwrap();
-    let resize = |node: &mut Node| {
-        node.status.get_or_insert_default().capacity =
-            serde_json::from_value(capacity.clone()).ok();
-        true
-    };
-    registry.modify_status(&kinds::NODE, "", name, &options, resize).await.unwrap();
+    cluster.change(&kinds::NODE, name, |it| it["metadata"]["labels"]["zone"] = json!(zone)).await;
+    cluster.set_status(&kinds::NODE, name, "capacity", capacity).await;
 }
 
 /// Starts the objects' pods on n1, and then adds n2.
@@ -137,8 +125,7 @@ async fn nothing_is_replaced_without_a_quorum_or_in_a_mass_outage() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replacement_of_higher_priority_stops_another_workload() {
-    let class = json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass",
-        "metadata": {"name": "high"}, "value": 10});
+    let class = fake::manifest(&kinds::PRIORITY_CLASS, "high", json!({"value": 10}));
     let large = |name: &str, class: Option<&str>| {
         let mut object = deployment(name, 1, "a");
         let spec = &mut object["spec"]["template"]["spec"];
@@ -161,11 +148,9 @@ async fn a_replacement_of_higher_priority_stops_another_workload() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_budget_blocks_a_drain_unless_the_replacements_find_a_node() {
-    let budget = |app: &str, spec: Value| {
-        let mut spec = spec;
+    let budget = |app: &str, mut spec: Value| {
         spec["selector"] = json!({"matchLabels": {"app": app}});
-        json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget",
-            "metadata": {"name": app, "namespace": "default"}, "spec": spec})
+        fake::manifest(&kinds::POD_DISRUPTION_BUDGET, app, json!({"spec": spec}))
     };
     let mut tied = deployment("tied", 2, "a");
     tied["spec"]["template"]["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": "n1"});
@@ -178,12 +163,11 @@ async fn a_budget_blocks_a_drain_unless_the_replacements_find_a_node() {
         budget("strict", json!({"minAvailable": 1})),
     ];
     let (cluster, _leader) = on_first_node(objects, 5).await;
-    let is_counted = |it: &Value| it["status"]["currentHealthy"] == it["status"]["expectedPods"];
-    let are_counted = |c: &Cluster| {
-        c.list(&kinds::POD_DISRUPTION_BUDGET)
-            .iter()
-            .all(|it| is_counted(it) && it["status"]["expectedPods"] != 0)
+    let is_counted = |it: &Value| {
+        let expected = &it["status"]["expectedPods"];
+        it["status"]["currentHealthy"] == *expected && *expected != 0
     };
+    let are_counted = |c: &Cluster| c.list(&kinds::POD_DISRUPTION_BUDGET).iter().all(is_counted);
     cluster.until("the budgets are current", are_counted).await;
     let mut findings = forecast(&cluster, &["n1"]).await;
     findings.retain(|it| it.kind == FindingKind::Budget);
@@ -201,21 +185,12 @@ async fn warns_of_an_image_that_is_in_no_registry_and_on_no_other_node() {
     let objects = vec![deployment("built", 1, "built"), deployment("pulled", 1, "pulled")];
     let (cluster, _leader) = on_first_node(objects, 2).await;
     for object in cluster.active() {
-        let image = object.spec.as_ref().unwrap().containers[0].image.clone().unwrap();
+        let image = fake::image(&object);
         let id = if image == "built" { "sha256:1" } else { "pulled@sha256:2" };
         let status =
             json!([{"name": "c", "image": image, "imageID": id, "ready": true, "restartCount": 0}]);
-        let report = |it: &mut Pod| {
-            it.status.get_or_insert_default().container_statuses =
-                serde_json::from_value(status.clone()).ok();
-            pod::is_ready(it)
-        };
-        let (name, options) = (object.metadata.name.as_deref().unwrap(), WriteOptions::default());
-        cluster
-            .registry
-            .modify_status(&kinds::POD, "default", name, &options, report)
-            .await
-            .unwrap();
+        let name = object.metadata.name.as_deref().unwrap();
+        cluster.set_status(&kinds::POD, name, "containerStatuses", status).await;
     }
     let mut findings = forecast(&cluster, &["n1"]).await;
     findings.retain(|it| it.kind == FindingKind::Image);
@@ -244,13 +219,9 @@ async fn a_whole_zone_fails_over_but_most_of_one_does_not() {
     let (cluster, _leader) = on_first_node(vec![deployment("web", 1, "a")], 1).await;
     add_ready_node(&cluster, "n3").await;
     add_ready_node(&cluster, "n4").await;
-    let options = WriteOptions::default();
     for (name, zone) in [("n1", "a"), ("n2", "a"), ("n3", "a"), ("n4", "b")] {
-        let label = |it: &mut Node| {
-            it.metadata.labels.get_or_insert_default().insert(node::ZONE.into(), zone.into());
-            true
-        };
-        cluster.registry.modify(&kinds::NODE, "", name, &options, label).await.unwrap();
+        let label = |it: &mut Value| it["metadata"]["labels"][node::ZONE] = json!(zone);
+        cluster.change(&kinds::NODE, name, label).await;
     }
     let outage = "!Outage default/deployment/web: loses its only ready replica, and";
     let zone = ["n1", "n2", "n3"];

@@ -24,16 +24,11 @@ fn workloads(rng: &mut StdRng, nodes: i64, zones: i64) -> Vec<(Value, i64)> {
     let mut with = |name: &str, most: i64, spec: Value| {
         let replicas = rng.random_range(1..=most);
         let mut object = deployment(name, replicas, "a");
-        for (field, value) in spec.as_object().unwrap() {
-            object["spec"]["template"]["spec"][field] = value.clone();
-        }
+        let own = &mut object["spec"]["template"]["spec"];
+        *own = fake::merged(own.take(), &spec);
         (object, replicas)
     };
-    let container = |more: Value| {
-        let mut container = more;
-        (container["name"], container["image"]) = (json!("c"), json!("a"));
-        json!({"containers": [container]})
-    };
+    let container = |more: Value| json!({"containers": [fake::merged(json!({"name": "c", "image": "a"}), &more)]});
     let toleration = |seconds: Option<i64>| {
         json!({"tolerations": [{"key": node::UNREACHABLE, "operator": "Exists",
             "effect": "NoExecute", "tolerationSeconds": seconds}]})
@@ -159,11 +154,8 @@ async fn compare(seed: u64) -> Vec<Finding> {
         }
         true
     };
-    cluster
-        .registry
-        .modify(&kinds::NODE, "", &lost, &WriteOptions::default(), backdate)
-        .await
-        .unwrap();
+    let write = WriteOptions::default();
+    cluster.registry.modify(&kinds::NODE, "", &lost, &write, backdate).await.unwrap();
     cluster.store.set_term(cluster.term() + 1);
     let options = LeaderOptions { force_delete_after: Duration::ZERO, ..fake::options() };
     let leader = cluster.lead_with(options);

@@ -51,7 +51,7 @@ impl Controller for Releases {
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let context = &self.0;
-        let found = context.get::<Release>(&key.namespace, &key.name);
+        let found = context.find::<Release>(key);
         let Some(release) = found.filter(|one| !one.status.phase.is_finished()) else {
             return Ok(Requeue::Done);
         };

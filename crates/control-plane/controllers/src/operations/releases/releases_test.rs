@@ -132,13 +132,8 @@ async fn releases_take_turns_across_a_failover() {
 async fn a_release_ends_if_a_rebuild_has_ended_its_operation() {
     let (cluster, leader) = Box::pin(midway()).await;
     leader.stop().await.unwrap();
-    let context = cluster.context();
-    let running = context.list::<Operation>(None).remove(0);
-    let end = |now: &mut Operation| {
-        now.status.phase = Phase::Failed;
-        true
-    };
-    Box::pin(context.change_status("default", running.name(), end)).await.unwrap();
+    let running = cluster.context().list::<Operation>(None).remove(0);
+    cluster.set_status(&operation::KIND, running.name(), "phase", json!(Phase::Failed)).await;
     let _leader = lead(&cluster, "");
     history_is(&cluster, &["1 old Succeeded", "2 a Failed"]).await;
     assert!(runs(&cluster, "a"));
@@ -178,11 +173,9 @@ fn failures_do_not_displace_what_worked() {
 async fn a_file_goes_only_after_nothing_has_named_it_for_a_while() {
     let cluster = Cluster::new(0).await;
     for name in ["mounted", "mutable", "named", "unused"] {
-        let metadata =
-            json!({"name": name, "namespace": "default", "labels": {PROJECT_LABEL: "shop"}});
-        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata,
-            "immutable": name != "mutable"});
-        cluster.create(secret).await;
+        let metadata = json!({"labels": {PROJECT_LABEL: "shop"}});
+        let secret = json!({"metadata": metadata, "immutable": name != "mutable"});
+        cluster.add(&kinds::SECRET, name, secret).await;
     }
     let (mut kept, mut revision) = (release("a"), web("old"));
     kept["spec"]["services"][0]["files"] = json!([{"kind": "Secret", "name": "named"}]);
@@ -191,11 +184,9 @@ async fn a_file_goes_only_after_nothing_has_named_it_for_a_while() {
         json!([{"name": "v", "secret": {"secretName": "mounted"}}]);
     cluster.create(kept).await;
     cluster.create(revision).await;
-    let context = cluster.context();
-    let retention = Retention::new(Arc::clone(&context));
+    let retention = Retention::new(cluster.context());
     for left in [4, 3] {
-        retention.reconcile(&retention.all_keys()[0]).await.unwrap();
-        context.caught_up().await.unwrap();
+        cluster.resync(&retention).await;
         assert_eq!(cluster.list(&kinds::SECRET).len(), left);
         tokio::time::pause();
         tokio::time::advance(UNUSED_GRACE).await;

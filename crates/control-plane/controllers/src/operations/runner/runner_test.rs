@@ -30,7 +30,7 @@ fn lead(cluster: &Cluster, trace: &Trace, hanging: char, panicking: char) -> Con
     ];
     let mut options = options();
     options.operations.procedures.push((Type::BackUpVolume, steps));
-    ControllerManager::start(cluster.registry.clone(), cluster.term(), options)
+    cluster.lead_with(options)
 }
 
 fn manifest(name: &str) -> Value {

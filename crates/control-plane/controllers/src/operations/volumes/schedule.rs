@@ -63,7 +63,7 @@ impl Schedules {
 
     /// Deletes the record of a deleted PVC, once it lists nothing.
     async fn forget_if_empty(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        if let Some(object) = self.0.get::<VolumeBackup>(&key.namespace, &key.name)
+        if let Some(object) = self.0.find::<VolumeBackup>(key)
             && object.status.backups.is_empty()
             && object.status.leftovers.is_empty()
         {

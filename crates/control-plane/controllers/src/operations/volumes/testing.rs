@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use quorate_objects::volume_backup::task::{Outcome, Task};
 use quorate_objects::volume_backup::{Record, SECRET};
 use quorate_objects::{kinds, own};
-use quorate_registry::WriteOptions;
 use quorate_registry::remote::{AgentError, Exec, Exited, VolumeAgents};
 use serde_json::{Value, json};
 
@@ -66,10 +65,9 @@ pub async fn start(options: LeaderOptions) -> (Cluster, ControllerManager, Arc<F
     let agents = Arc::new(FakeAgents::default());
     let weak = Arc::downgrade(&agents);
     cluster.registry.set_volume_agents(weak);
-    for object in cluster.registry.cache().list(&kinds::NODE, None) {
-        let mut value = object.value();
-        value["status"]["declaredFeatures"] = json!(["QuorateVolumeBackups"]);
-        cluster.registry.update_status(value, &WriteOptions::default()).await.unwrap();
+    for name in ["n1", "n2"] {
+        let features = json!(["QuorateVolumeBackups"]);
+        cluster.set_status(&kinds::NODE, name, "declaredFeatures", features).await;
     }
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": {"namespace": SECRET.0, "name": SECRET.1},

@@ -13,7 +13,7 @@ use super::testing::{
     CLAIM, annotate, claim, has_annotation, is_clean, node_of_pod, record, start,
 };
 use super::*;
-use crate::fake::{Cluster, options};
+use crate::fake::{Cluster, options, typed};
 
 fn back_up() -> Work {
     Work::BackUpVolume(BackUp { claim: CLAIM.into(), ..BackUp::default() })
@@ -113,11 +113,8 @@ async fn the_hooks_of_a_starting_pod_are_not_skipped() {
     let container =
         json!({"name": "c", "image": "a", "env": [{"name": PRE_HOOK, "value": "sync"}]});
     let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": CLAIM}});
-    let starting = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "default", "name": "starting"},
-        "spec": {"nodeName": node, "containers": [container], "volumes": [volume]},
-    });
-    cluster.create(starting).await;
+    let spec = json!({"nodeName": node, "containers": [container], "volumes": [volume]});
+    cluster.add(&kinds::POD, "starting", json!({"spec": spec})).await;
     operate(&cluster, back_up()).await.unwrap();
     assert!(record(&cluster).error.unwrap().contains("has backup hooks, but is not running"));
     assert!(agents.tasks.lock().is_empty());
@@ -173,20 +170,14 @@ async fn an_operation_from_a_snapshot_is_undone_and_keeps_its_volume() {
     error_of(&cluster, &name).await.unwrap();
     assert!(record(&cluster).restore_error.unwrap().contains("restored from a snapshot"));
     assert_eq!(claim(&cluster)["spec"], before["spec"]);
-    let volumes = cluster.registry.cache().list(&kinds::PERSISTENT_VOLUME, None);
-    assert!(
-        volumes.iter().any(|it| it.value()["spec"]["persistentVolumeReclaimPolicy"] == "Retain")
-    );
+    let volumes = cluster.list(&kinds::PERSISTENT_VOLUME);
+    assert!(volumes.iter().any(|it| it["spec"]["persistentVolumeReclaimPolicy"] == "Retain"));
 }
 
 /// The outcome of any task on a repository with one backup in each of these series.
 fn listing(series: &[&str]) -> Option<Outcome> {
-    let backup = |id: &&str| {
-        serde_json::from_value(
-            json!({"id": id, "series": id, "time": time::now(), "changed": true}),
-        )
-        .unwrap()
-    };
+    let backup =
+        |id: &&str| typed(json!({"id": id, "series": id, "time": time::now(), "changed": true}));
     let size = |id: &&str| Leftover {
         name: format!("series/{id}"),
         bytes: Some(1),
@@ -229,14 +220,8 @@ async fn a_restore_is_undone_and_its_volume_pruned() {
     }
     let unneeded = vec!["series/aa".to_owned(), format!("pv/{restored}")];
     assert_eq!(operate(&cluster, prune(Some(unneeded))).await, None);
-    cluster
-        .until("the PV is deleted", |c| {
-            c.registry
-                .cache()
-                .get(&kinds::PERSISTENT_VOLUME, "", &restored)
-                .is_none_or(|it| it.is_deleting())
-        })
-        .await;
+    let stored = || cluster.registry.cache().get(&kinds::PERSISTENT_VOLUME, "", &restored);
+    cluster.until("the PV is deleted", |_| stored().is_none_or(|it| it.is_deleting())).await;
     assert_eq!((record(&cluster).backups.len(), volume()), (1, original));
 }
 

@@ -42,12 +42,7 @@ impl Controller for DaemonSets {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(set) = self.context.get::<DaemonSet>(&key.namespace, &key.name) else {
-            return Ok(Requeue::Done);
-        };
-        if set.metadata.deletion_timestamp.is_some() {
-            return Ok(Requeue::Done);
-        }
+        let Some(set) = self.context.live::<DaemonSet>(key) else { return Ok(Requeue::Done) };
         let Some(selector) = selector_of(&set) else {
             return Err(ControllerError::Other("invalid spec.selector".into()));
         };
@@ -59,13 +54,8 @@ impl Controller for DaemonSets {
         let update = history.update.metadata.labels.as_ref();
         let update = update.and_then(|l| l.get(HASH_LABEL)).cloned().unwrap_or_default();
         let nodes = self.context.list::<Node>(None);
-        let state = State {
-            set: &set,
-            nodes: &nodes,
-            pods,
-            update: &update,
-            now: quorate_objects::time::timestamp(),
-        };
+        let now = quorate_objects::time::timestamp();
+        let state = State { set: &set, nodes: &nodes, pods, update: &update, now };
         let plan = plan::plan(&state);
         let new: Vec<Pod> =
             plan.create.iter().take(BURST).map(|node| plan::new_pod(&set, &update, node)).collect();

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 use quorate_objects::{affinity, pod};
 
-use crate::workloads::pod_control::{count, share, until_available};
+use crate::workloads::pod_control::{self, count, ended_at, share, until_available};
 use crate::workloads::revisions::{HASH_LABEL, hash_of};
 
 /// Delay before a failed pod is replaced, so that a node that rejects it causes no hot loop.
@@ -113,11 +113,7 @@ fn eligibility(spec: &PodSpec, node: &Node) -> Eligibility {
 /// Builds the pod for a node. The scheduler binds it, so that users see a reason if it does not
 /// fit.
 pub(super) fn new_pod(set: &DaemonSet, hash: &str, node: &str) -> Pod {
-    let mut object = pod::from_template(&set.spec.template);
-    let name = set.metadata.name.as_deref().unwrap_or_default();
-    object.metadata.generate_name = Some(format!("{name}-"));
-    object.metadata.namespace.clone_from(&set.metadata.namespace);
-    object.metadata.owner_references = Some(vec![pod::controller_reference(set)]);
+    let mut object = pod_control::new_pod(set, &set.spec.template);
     object.metadata.labels.get_or_insert_default().insert(HASH_LABEL.into(), hash.to_owned());
     let mut spec = effective(set);
     let term = || NodeSelectorRequirement {
@@ -262,12 +258,7 @@ fn settle(state: &State<'_>, node_pods: &NodePods<'_>, plan: &mut Plan) {
 }
 
 fn since_end(object: &Pod, now: Timestamp) -> Duration {
-    let ended = pod::container_statuses(object)
-        .filter_map(|c| c.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref())
-        .map(|time| time.0)
-        .max();
-    let created = object.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    let since = ended.or(created).map_or(0, |since| now.as_second() - since.as_second());
+    let since = ended_at(object).map_or(0, |since| now.as_second() - since.as_second());
     Duration::from_secs(u64::try_from(since).unwrap_or_default())
 }
 

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::{Selector, kinds, pod};
-use quorate_registry::{EventType, ObjectEvent, Propagation};
+use quorate_registry::{EventType, ObjectEvent};
 use tokio::time::Instant;
 
 use crate::framework::{
@@ -42,9 +42,7 @@ impl Deployments {
         deployment: &Deployment,
         selector: &Selector,
     ) -> Result<Vec<Arc<ReplicaSet>>, ControllerError> {
-        let uid = deployment.metadata.uid.as_deref().unwrap_or_default();
-        let mut sets = self.context.owned::<ReplicaSet>(&deployment.metadata);
-        sets.retain(|set| pod::controller_of(&set.metadata).is_some_and(|owner| owner.uid == uid));
+        let mut sets = self.context.controlled::<ReplicaSet>(&deployment.metadata);
         if deployment.metadata.deletion_timestamp.is_none() {
             for set in self.context.list::<ReplicaSet>(deployment.metadata.namespace.as_deref()) {
                 let orphan = pod::controller_of(&set.metadata).is_none()
@@ -74,20 +72,17 @@ impl Deployments {
     }
 
     async fn apply(&self, deployment: &Deployment, plan: Plan) -> Result<bool, ControllerError> {
-        let mut acted = false;
+        let acted = !plan.changes.is_empty() || plan.create.is_some();
         for change in plan.changes {
-            acted = true;
             self.context.update(&change.set).await?;
             if let Some(message) = change.event {
                 self.context.event(deployment, EventType::Normal, "ScalingReplicaSet", &message);
             }
         }
         for set in plan.remove {
-            let kind = &kinds::REPLICA_SET;
-            self.context.delete(kind, &set.metadata, None, Propagation::Background).await?;
+            self.context.remove(&kinds::REPLICA_SET, &set.metadata).await?;
         }
         if let Some(new) = plan.create {
-            acted = true;
             self.create(deployment, &new).await?;
         }
         Ok(acted)
@@ -182,7 +177,7 @@ impl Controller for Deployments {
         // The Recreate strategy waits until the last old pod is deleted.
         let gone = event.kind == quorate_registry::EventKind::Deleted && *object.kind == kinds::POD;
         let set = controller_key(&kinds::REPLICA_SET, &object.meta).filter(|_| gone);
-        let set = set.and_then(|key| self.context.get::<ReplicaSet>(&key.namespace, &key.name));
+        let set = set.and_then(|key| self.context.find::<ReplicaSet>(key));
         set.and_then(|set| controller_key(&kinds::DEPLOYMENT, &set.metadata)).into_iter().collect()
     }
 
@@ -191,7 +186,7 @@ impl Controller for Deployments {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(deployment) = self.context.get::<Deployment>(&key.namespace, &key.name) else {
+        let Some(deployment) = self.context.find::<Deployment>(key) else {
             return Ok(Requeue::Done);
         };
         let spec = &deployment.spec;

@@ -2,21 +2,13 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::fake::{self, typed};
 
 fn deployment(replicas: i32, image: &str, strategy: Value) -> Deployment {
-    serde_json::from_value(json!({
-        "metadata": {"name": "web", "namespace": "default", "uid": "d"},
-        "spec": {
-            "replicas": replicas,
-            "strategy": strategy,
-            "selector": {"matchLabels": {"app": "web"}},
-            "template": {
-                "metadata": {"labels": {"app": "web"}},
-                "spec": {"containers": [{"name": "c", "image": image}]},
-            },
-        },
-    }))
-    .unwrap()
+    let mut value = fake::deployment("web", replicas.into(), image);
+    value["metadata"]["uid"] = json!("d");
+    value["spec"]["strategy"] = strategy;
+    typed(value)
 }
 
 fn set(
@@ -99,7 +91,7 @@ fn min_ready_seconds_propagates_to_new_set() {
     let changes = plan(&Rollout::new(&new, &sets), false).changes;
     let [Change { set: changed, event: None }] = &changes[..] else { panic!("{changes:?}") };
     assert_eq!((revision_of(changed), changed.spec.min_ready_seconds), (2, Some(5)));
-    assert_eq!(replicas_of(changed), 3);
+    assert_eq!(changed.replicas(), 3);
     let told = [Arc::clone(&sets[0]), Arc::new(changed.clone())];
     assert!(plan(&Rollout::new(&new, &told), false).changes.is_empty(), "once");
 }
@@ -183,7 +175,7 @@ fn paused_deployment_scales_without_rollout() {
 }
 
 fn targets(plan: &Plan) -> Vec<i32> {
-    plan.changes.iter().map(|change| replicas_of(&change.set)).collect()
+    plan.changes.iter().map(|change| change.set.replicas()).collect()
 }
 
 /// The example from the Kubernetes documentation: 10 replicas, maxSurge 3, maxUnavailable 2.
@@ -225,7 +217,7 @@ fn rollout_waits_for_stale_replica_set_status() {
     };
     let target = |plan: &Plan, revision: i64| {
         let changed = plan.changes.iter().find(|c| revision_of(&c.set) == revision);
-        changed.map(|change| replicas_of(&change.set))
+        changed.map(|change| change.set.replicas())
     };
     let (old, new) = (1, 2);
     assert_eq!(target(&counted(3, 3), new), Some(3));
@@ -247,12 +239,9 @@ fn scale_down_during_rollout_respects_max_unavailable() {
 
 #[test]
 fn a_paused_rollout_is_scaled_in_proportion() {
-    let before = deployment(10, "a", rolling(json!(3), json!(2)));
-    let sets = [
-        set(&before, 8, 8, 8, 1),
-        set(&deployment(10, "b", rolling(json!(3), json!(2))), 5, 5, 0, 2),
-    ];
-    let mut paused = deployment(15, "b", rolling(json!(3), json!(2)));
+    let of = |replicas, image| deployment(replicas, image, rolling(json!(3), json!(2)));
+    let sets = [set(&of(10, "a"), 8, 8, 8, 1), set(&of(10, "b"), 5, 5, 0, 2)];
+    let mut paused = of(15, "b");
     paused.spec.paused = Some(true);
     assert_eq!(targets(&plan(&Rollout::new(&paused, &sets), false)), [11, 7]);
     paused.spec.replicas = Some(10);
@@ -305,14 +294,14 @@ proptest! {
             }
             let replicas = new.spec.replicas.unwrap();
             let at = usize::from(roll / 4) % sets.len();
-            let wanted = replicas_of(&sets[at]);
+            let wanted = sets[at].replicas();
             match roll % 4 {
                 0 => {
                     let plan = plan(&Rollout::new(&new, &sets), false);
                     for Change { mut set, .. } in plan.changes {
                         let name = &set.metadata.name;
                         let at = sets.iter().position(|s| s.metadata.name == *name).unwrap();
-                        set.metadata.generation = Some(1 + generation(&sets[at]));
+                        set.metadata.generation = Some(1 + sets[at].metadata.generation.unwrap_or(0));
                         sets[at] = Arc::new(set);
                     }
                     if let Some(mut created) = plan.create {
@@ -347,14 +336,6 @@ proptest! {
         };
         prop_assert!(done, "the rollout ends: {pods:?}");
     }
-}
-
-fn generation(set: &ReplicaSet) -> i64 {
-    set.metadata.generation.unwrap_or_default()
-}
-
-fn replicas_of(set: &ReplicaSet) -> i32 {
-    set.replicas()
 }
 
 #[test]

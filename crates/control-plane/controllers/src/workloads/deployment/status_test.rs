@@ -3,23 +3,16 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::fake::{self, typed};
 
 fn now() -> Timestamp {
     "2026-01-01T01:00:00Z".parse().unwrap()
 }
 
 fn deployment(change: impl FnOnce(&mut Value)) -> Deployment {
-    let mut value = json!({
-        "metadata": {"name": "web", "namespace": "default", "uid": "d"},
-        "spec": {
-            "replicas": 4,
-            "selector": {"matchLabels": {"app": "web"}},
-            "template": {"metadata": {"labels": {"app": "web"}},
-                "spec": {"containers": [{"name": "c", "image": "new"}]}},
-        },
-    });
+    let mut value = fake::deployment("web", 4, "new");
     change(&mut value);
-    serde_json::from_value(value).unwrap()
+    typed(value)
 }
 
 /// A ReplicaSet of the Deployment. `failure` is the message of its ReplicaFailure condition, or
@@ -32,16 +25,13 @@ fn set(deployment: &Deployment, image: &str, available: i32, failure: &str) -> A
         message => json!([{"type": REPLICA_FAILURE, "status": "True", "reason": "FailedCreate",
             "message": message, "lastTransitionTime": "2026-01-01T00:00:00Z"}]),
     };
-    Arc::new(
-        serde_json::from_value(json!({
-            "metadata": {"name": format!("web-{image}"), "namespace": "default", "uid": image},
-            "spec": {"replicas": 4, "selector": {"matchLabels": {"app": "web"}},
-                "template": template},
-            "status": {"replicas": available, "availableReplicas": available,
-                "conditions": conditions},
-        }))
-        .unwrap(),
-    )
+    Arc::new(typed(json!({
+        "metadata": {"name": format!("web-{image}"), "namespace": "default", "uid": image},
+        "spec": {"replicas": 4, "selector": {"matchLabels": {"app": "web"}},
+            "template": template},
+        "status": {"replicas": available, "availableReplicas": available,
+            "conditions": conditions},
+    })))
 }
 
 fn condition(status: &DeploymentStatus, which: &str) -> Option<DeploymentCondition> {

@@ -1,11 +1,10 @@
 //! Indexed Jobs from creation to their final status, with the full controller manager.
 
-use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::kinds;
 use serde_json::{Value, json};
 
 use super::plan::index_of;
-use crate::fake::{Cluster, job};
+use crate::fake::{Cluster, image, job};
 
 /// The reason of the condition, if it is true.
 fn reason<'a>(status: &'a Value, condition: &str) -> Option<&'a str> {
@@ -27,9 +26,7 @@ async fn run(mut spec: Value, codes: &[i32]) -> (Value, Vec<Value>) {
         let status = status(c);
         reason(&status, "Complete").or(reason(&status, "Failed")).is_some()
     };
-    let runs =
-        |pod: &Pod| pod.spec.as_ref().unwrap().containers[0].image.as_deref() == Some("runs");
-    let next = |c: &Cluster| c.active().into_iter().find(|pod| runs(pod));
+    let next = |c: &Cluster| c.active().into_iter().find(|pod| image(pod) == "runs");
     loop {
         cluster.until("a new pod, or the end", |c| next(c).is_some() || ended(c)).await;
         let Some(pod) = next(&cluster) else { break };
@@ -39,7 +36,6 @@ async fn run(mut spec: Value, codes: &[i32]) -> (Value, Vec<Value>) {
             value["spec"]["containers"][0]["image"] = json!(format!("exits:{code}"));
         };
         cluster.change(&kinds::POD, pod.metadata.name.as_deref().unwrap(), exit).await;
-        cluster.settle().await;
     }
     leader.stop().await.unwrap();
     (status(&cluster), cluster.list(&kinds::POD))

@@ -16,7 +16,7 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{EnvVar, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{Selector, job, kinds, pod};
-use quorate_registry::{EventKind, Object, ObjectEvent, Propagation};
+use quorate_registry::{EventKind, Object, ObjectEvent};
 
 use crate::framework::{
     Context, Controller, ControllerError, Key, Requeue, controller_key, key_of,
@@ -60,7 +60,7 @@ impl Jobs {
 
     /// Removes the tracking finalizer from a pod that has no Job.
     async fn release_pod(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let found = self.context.get::<Pod>(&key.namespace, &key.name);
+        let found = self.context.find::<Pod>(key);
         if let Some(object) = found.filter(|object| self.is_left_behind(&object.metadata)) {
             self.untrack(&[object]).await?;
         }
@@ -117,16 +117,11 @@ impl Jobs {
 }
 
 fn new_pod(owner: &Job, spec: &JobSpec, new: NewPod) -> Pod {
-    let mut object = pod::from_template(&spec.template);
-    let name = owner.metadata.name.as_deref().unwrap_or_default();
-    object.metadata.namespace.clone_from(&owner.metadata.namespace);
-    object.metadata.owner_references = Some(vec![pod::controller_reference(owner)]);
+    let mut object = pod_control::new_pod(owner, &spec.template);
     object.metadata.finalizers.get_or_insert_default().push(plan::TRACKING.to_owned());
-    object.metadata.generate_name = Some(match new.index {
-        Some(index) => format!("{name}-{index}-"),
-        None => format!("{name}-"),
-    });
     let Some(index) = new.index else { return object };
+    let name = owner.metadata.name.as_deref().unwrap_or_default();
+    object.metadata.generate_name = Some(format!("{name}-{index}-"));
     let text = index.to_string();
     let labels = object.metadata.labels.get_or_insert_default();
     labels.insert(job::COMPLETION_INDEX.to_owned(), text.clone());
@@ -182,7 +177,7 @@ impl Controller for Jobs {
         if *key.kind == kinds::POD {
             return self.release_pod(key).await;
         }
-        let Some(job) = self.context.get::<Job>(&key.namespace, &key.name) else {
+        let Some(job) = self.context.find::<Job>(key) else {
             return Ok(Requeue::Done);
         };
         let manager = job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref());
@@ -196,10 +191,7 @@ impl Controller for Jobs {
         };
         if job.metadata.deletion_timestamp.is_some() || is_terminating {
             // The counts no longer matter, and a pod that awaits a replacement would never get one.
-            let uid = job.metadata.uid.as_deref().unwrap_or_default();
-            let mut pods = self.context.owned::<Pod>(&job.metadata);
-            pods.retain(|p| pod::controller_of(&p.metadata).is_some_and(|owner| owner.uid == uid));
-            self.untrack(&pods).await?;
+            self.untrack(&self.context.controlled::<Pod>(&job.metadata)).await?;
             return Ok(Requeue::Done);
         }
         let workload = Workload { context: &self.context, owner: &*job, selector };
@@ -214,8 +206,7 @@ impl Controller for Jobs {
         let requeue = self.apply(&workload, spec, &plan::after_end(&state)).await?;
         match plan::until_removal(&job, now) {
             Some(wait) if wait.is_zero() => {
-                let meta = &job.metadata;
-                self.context.delete(&kinds::JOB, meta, None, Propagation::Background).await?;
+                self.context.remove(&kinds::JOB, &job.metadata).await?;
                 Ok(Requeue::Done)
             }
             Some(wait) if requeue == Requeue::Done => Ok(Requeue::After(wait)),

@@ -21,7 +21,7 @@ use quorate_registry::succession::RERUN_IF_DELETED;
 use super::indexes::Indexes;
 use super::outcome::{Outcome, end, finish};
 use super::policy::{self, Action};
-use crate::workloads::pod_control::{MAX_PLANNED_CREATES, count};
+use crate::workloads::pod_control::{MAX_PLANNED_CREATES, count, ended_at};
 
 /// The finalizer that keeps a pod until it is counted.
 pub(super) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
@@ -79,14 +79,6 @@ fn failures_of(object: &Pod) -> i32 {
 
 fn uid(object: &Pod) -> &str {
     object.metadata.uid.as_deref().unwrap_or_default()
-}
-
-/// When a terminated pod finished, falling back to its creation time.
-fn ended_at(object: &Pod) -> Option<Timestamp> {
-    let ended = pod::container_statuses(object)
-        .filter_map(|c| c.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref())
-        .map(|time| time.0);
-    ended.max().or(object.metadata.creation_timestamp.as_ref().map(|time| time.0))
 }
 
 impl State<'_> {
@@ -149,6 +141,7 @@ impl State<'_> {
 }
 
 /// A Job's counters while the status is being computed.
+#[derive(Default)]
 pub(super) struct Tally {
     succeeded: i32,
     failed: i32,
@@ -171,12 +164,9 @@ impl Tally {
         let mut tally = Self {
             succeeded: old.succeeded.unwrap_or_default(),
             failed: old.failed.unwrap_or_default(),
-            uncounted: UncountedTerminatedPods::default(),
-            deferred: 0,
             completed: Indexes::parse(old.completed_indexes.as_deref(), state.completions()),
             failed_indexes: Indexes::parse(old.failed_indexes.as_deref(), state.completions()),
-            verdict: None,
-            untrack: Vec::new(),
+            ..Self::default()
         };
         let before = old.uncounted_terminated_pods.unwrap_or_default();
         for one in before.succeeded.into_iter().flatten() {
@@ -283,14 +273,10 @@ impl Tally {
             return;
         }
         self.uncounted.failed.get_or_insert_default().push(uid(object).to_owned());
-        let Some(limit) = state.spec.backoff_limit_per_index else {
-            if let Action::FailJob(message) = action {
-                self.verdict.get_or_insert(message);
-            }
-            return;
-        };
-        let index = index_of(object).filter(|index| !self.completed.contains(*index));
-        if action == Action::FailIndex || failures_of(object) >= limit {
+        if let Some(limit) = state.spec.backoff_limit_per_index
+            && (action == Action::FailIndex || failures_of(object) >= limit)
+        {
+            let index = index_of(object).filter(|index| !self.completed.contains(*index));
             self.failed_indexes.0.extend(index);
         }
         if let Action::FailJob(message) = action {
@@ -321,7 +307,6 @@ pub(super) fn plan(state: &State<'_>) -> Plan {
     } else {
         run(state, &tally, &mut plan);
     }
-    plan.untrack = std::mem::take(&mut tally.untrack);
     fill(state, tally, &mut plan);
     plan
 }
@@ -446,7 +431,7 @@ fn run_indexed(state: &State<'_>, tally: &Tally, active: Vec<Arc<Pod>>, plan: &m
     }
 }
 
-/// Writes the counters to the status.
+/// Writes the counters to the status, and plans to release the pods that they cover.
 fn fill(state: &State<'_>, tally: Tally, plan: &mut Plan) {
     let active: Vec<_> = state.pods.iter().filter(|pod| pod::is_active(pod)).collect();
     let leaving = plan.delete.len();
@@ -465,6 +450,7 @@ fn fill(state: &State<'_>, tally: Tally, plan: &mut Plan) {
     status.failed = Some(tally.failed);
     let (a, b) = tally.uncounted();
     status.uncounted_terminated_pods = (a + b > 0).then_some(tally.uncounted);
+    plan.untrack = tally.untrack;
     if state.is_indexed() {
         status.completed_indexes = Some(tally.completed.to_string()).filter(|t| !t.is_empty());
         if state.spec.backoff_limit_per_index.is_some() {
@@ -479,7 +465,6 @@ pub(super) fn after_end(state: &State<'_>) -> Plan {
     tally.take_up(state);
     let mut plan = Plan { status: state.job.status.clone().unwrap_or_default(), ..Plan::default() };
     plan.delete = state.active();
-    plan.untrack = std::mem::take(&mut tally.untrack);
     fill(state, tally, &mut plan);
     plan
 }

@@ -2,18 +2,13 @@ use quorate_objects::job::{FAILURE_TARGET, SUCCESS_CRITERIA_MET};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::fake::{merged, typed};
 
 fn job(spec: &Value, status: &Value) -> Job {
-    let mut value = json!({
-        "metadata": {"name": "sum", "namespace": "default", "uid": "u"},
-        "spec": {"template": {"spec": {"restartPolicy": "Never", "containers": []}},
-            "parallelism": 1, "backoffLimit": 6},
-        "status": status,
-    });
-    for (field, content) in spec.as_object().unwrap() {
-        value["spec"][field] = content.clone();
-    }
-    serde_json::from_value(value).unwrap()
+    let defaults = json!({"template": {"spec": {"restartPolicy": "Never", "containers": []}},
+        "parallelism": 1, "backoffLimit": 6});
+    let metadata = json!({"name": "sum", "namespace": "default", "uid": "u"});
+    typed(json!({"metadata": metadata, "spec": merged(defaults, spec), "status": status}))
 }
 
 /// A pod with the tracking finalizer. `change` edits its JSON.
@@ -31,16 +26,28 @@ fn index(index: i32) -> impl Fn(&mut Value) {
     move |value| value["metadata"]["annotations"][COMPLETION_INDEX] = json!(index.to_string())
 }
 
+/// A pod of an index that has failed `failures` times before.
+fn retry(number: i32, failures: i32) -> impl Fn(&mut Value) {
+    move |value| {
+        index(number)(value);
+        value["metadata"]["annotations"][FAILURES] = json!(failures.to_string());
+    }
+}
+
 fn exited(code: i32) -> Value {
     json!([{"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0,
         "state": {"terminated": {"exitCode": code, "finishedAt": "2026-01-01T00:00:00Z"}}}])
 }
 
 fn planned(job: &Job, pods: &[Arc<Pod>]) -> Plan {
+    planned_after(3600, job, pods)
+}
+
+/// The plan `seconds` after the pods were created and ended.
+fn planned_after(seconds: i64, job: &Job, pods: &[Arc<Pod>]) -> Plan {
     let spec = job.spec.as_ref().unwrap();
-    let now = "2026-01-01T01:00:00Z".parse().unwrap();
-    let state = State { job, spec, pods, now, back_off: Duration::from_secs(10) };
-    plan(&state)
+    let now = Timestamp::from_second(1_767_225_600 + seconds).unwrap();
+    plan(&State { job, spec, pods, now, back_off: Duration::from_secs(10) })
 }
 
 fn created(plan: &Plan) -> Vec<Option<i32>> {
@@ -102,11 +109,8 @@ fn planned_creates_are_capped() {
         json!({"parallelism": MAX, "completions": MAX}),
         json!({"parallelism": MAX, "completions": 100_000, "completionMode": "Indexed"}),
     ] {
-        assert_eq!(
-            planned(&job(&spec, &json!({})), &[]).create.len(),
-            MAX_PLANNED_CREATES,
-            "{spec}"
-        );
+        let plan = planned(&job(&spec, &json!({})), &[]);
+        assert_eq!(plan.create.len(), MAX_PLANNED_CREATES, "{spec}");
     }
 }
 
@@ -119,10 +123,7 @@ fn huge_counts_do_not_overflow() {
     let spec = json!({"completions": 1, "backoffLimit": MAX, "activeDeadlineSeconds": i64::MAX});
     let status = planned(&job(&spec, &figures), &[]).status;
     assert_eq!((status.succeeded, status.failed), (Some(MAX), Some(MAX)));
-    let failed = pod("a", "Failed", |value| {
-        index(0)(value);
-        value["metadata"]["annotations"][FAILURES] = json!(MAX.to_string());
-    });
+    let failed = pod("a", "Failed", retry(0, MAX));
     let spec = json!({"completions": 2, "completionMode": "Indexed"});
     let again = planned(&job(&spec, &json!({})), &[failed]);
     assert_eq!(again.create, [NewPod { index: Some(0), failures: MAX }]);
@@ -159,12 +160,8 @@ fn failures_back_off_until_backoff_limit() {
     assert_eq!(twice.delete.len(), 1, "what runs is stopped");
     // After two consecutive failures, the third pod waits 20 s.
     let state = |seconds: i64| {
-        let pods = [failed("a"), failed("b")];
         let job = job(&json!({"completions": 1}), &json!({}));
-        let now = Timestamp::from_second(1_767_225_600 + seconds).unwrap();
-        let spec = job.spec.as_ref().unwrap();
-        let back_off = Duration::from_secs(10);
-        let plan = plan(&State { job: &job, spec, pods: &pods, now, back_off });
+        let plan = planned_after(seconds, &job, &[failed("a"), failed("b")]);
         (plan.create.len(), plan.wait)
     };
     assert_eq!(state(5), (0, Some(Duration::from_secs(15))));
@@ -189,21 +186,16 @@ fn pods_that_are_deleted_count_as_failed() {
 #[test]
 fn applies_pod_failure_policy() {
     let rule = |action: &str, condition: Value| {
-        let mut rule = json!({"action": action});
-        rule.as_object_mut().unwrap().extend(condition.as_object().unwrap().clone());
+        let rule = merged(json!({"action": action}), &condition);
         json!({"completions": 1, "backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}})
     };
     let codes = json!({"onExitCodes": {"operator": "In", "values": [42]}});
     let with_code = |code| pod("a", "Failed", |v| v["status"]["containerStatuses"] = exited(code));
     let fatal = job(&rule("FailJob", codes.clone()), &json!({}));
-    let plan = planned(&fatal, &[with_code(42)]);
-    assert_eq!(reason(&plan, FAILURE_TARGET).as_deref(), Some("PodFailurePolicy"));
-    let plan = planned(&fatal, &[with_code(1)]);
-    assert_eq!(
-        reason(&plan, FAILURE_TARGET).as_deref(),
-        Some("BackoffLimitExceeded"),
-        "no rule matches"
-    );
+    for (code, expected) in [(42, "PodFailurePolicy"), (1, "BackoffLimitExceeded")] {
+        let plan = planned(&fatal, &[with_code(code)]);
+        assert_eq!(reason(&plan, FAILURE_TARGET).as_deref(), Some(expected));
+    }
     let ignored = planned(&job(&rule("Ignore", codes), &json!({})), &[with_code(42)]);
     assert_eq!((ignored.status.failed, ignored.create.len()), (Some(0), 1));
     assert_eq!((ignored.status.uncounted_terminated_pods, ignored.untrack.len()), (None, 1));
@@ -304,8 +296,7 @@ fn failed_waits_for_counted_failures() {
 fn deleting_a_failed_pod_keeps_the_count_of_its_index() {
     let spec = json!({"completions": 1, "completionMode": "Indexed", "backoffLimitPerIndex": 3});
     let deleted = pod("a", "Failed", |value| {
-        index(0)(value);
-        value["metadata"]["annotations"][FAILURES] = json!("2");
+        retry(0, 2)(value);
         value["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         value["metadata"]["deletionGracePeriodSeconds"] = json!(0);
     });
@@ -318,12 +309,8 @@ fn deleting_a_failed_pod_keeps_the_count_of_its_index() {
 fn applies_backoff_limit_per_index() {
     let spec = json!({"completions": 3, "parallelism": 3, "completionMode": "Indexed",
         "backoffLimitPerIndex": 1, "backoffLimit": 100, "maxFailedIndexes": 1});
-    let failed = |uid: &str, number: i32, failures: i32| {
-        pod(uid, "Failed", |value| {
-            index(number)(value);
-            value["metadata"]["annotations"][FAILURES] = json!(failures.to_string());
-        })
-    };
+    let failed =
+        |uid: &str, number: i32, failures: i32| pod(uid, "Failed", retry(number, failures));
     let once = planned(&job(&spec, &json!({})), &[failed("a", 0, 0)]);
     assert_eq!(once.create[0], NewPod { index: Some(0), failures: 1 });
     let twice = planned(&job(&spec, &json!({})), &[failed("a", 0, 1)]);
@@ -342,8 +329,7 @@ fn failed_pod_is_kept_until_its_index_has_a_replacement() {
         json!({"completions": 1, "completionMode": "Indexed", "backoffLimitPerIndex": 3});
     let attempt = |uid: &str, phase: &str, failures: i32| {
         pod(uid, phase, |value| {
-            index(0)(value);
-            value["metadata"]["annotations"][FAILURES] = json!(failures.to_string());
+            retry(0, failures)(value);
             if phase == "Failed" {
                 value["status"]["containerStatuses"] = exited(7);
             }

@@ -45,13 +45,8 @@ impl Controller for StatefulSets {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(set) = self.context.get::<StatefulSet>(&key.namespace, &key.name) else {
-            return Ok(Requeue::Done);
-        };
-        if set.metadata.deletion_timestamp.is_some() {
-            // The garbage collector deletes the pods and revisions.
-            return Ok(Requeue::Done);
-        }
+        // The garbage collector deletes the pods and revisions of a terminating set.
+        let Some(set) = self.context.live::<StatefulSet>(key) else { return Ok(Requeue::Done) };
         let Some(selector) = selector_of(&set) else {
             return Err(ControllerError::Other("invalid spec.selector".into()));
         };

@@ -2,11 +2,10 @@
 
 use quorate_objects::own::operation::{KIND, Move, Operation, Work};
 use quorate_objects::{Typed as _, kinds};
-use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::{Cluster, deployment, job, options, stateful_set};
+use crate::fake::{Cluster, deployment, job, merged, stateful_set};
 use crate::manager::ControllerManager;
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -15,31 +14,23 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 async fn start(names: &[&str]) -> (Cluster, ControllerManager) {
     let cluster = Cluster::new(2).await;
     for (name, cpu) in [("n1", "4"), ("n2", "1")] {
-        let declare = |node: &mut Node| {
-            let room = serde_json::from_value(json!({"cpu": cpu, "pods": "99"})).unwrap();
-            node.status.get_or_insert_default().allocatable = room;
-            true
-        };
-        let options = WriteOptions::default();
-        cluster.registry.modify_status(&kinds::NODE, "", name, &options, declare).await.unwrap();
+        let room = json!({"cpu": cpu, "pods": "99"});
+        cluster.set_status(&kinds::NODE, name, "allocatable", room).await;
     }
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = cluster.lead();
     for name in names {
         let claim = json!({
-            "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-            "metadata": {"namespace": "default", "name": name, "annotations": {storage::SELECTED_NODE: "n1"}},
+            "metadata": {"annotations": {storage::SELECTED_NODE: "n1"}},
             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
         });
-        cluster.create(claim).await;
+        cluster.add(&kinds::PERSISTENT_VOLUME_CLAIM, name, claim).await;
     }
-    let is_ready = |c: &Cluster| {
-        let mut nodes = c.registry.cache().list(&kinds::NODE, None).into_iter();
-        nodes.all(|it| quorate_objects::node::is_ready(&it.typed().unwrap()))
-            && c.list(&kinds::PERSISTENT_VOLUME_CLAIM)
-                .iter()
-                .all(|it| it["status"]["phase"] == "Bound")
-    };
-    cluster.until("the PVCs are bound", is_ready).await;
+    cluster.until("the nodes are ready", |c| c.all_nodes_are("True")).await;
+    for name in names {
+        let is_bound =
+            |c: &Cluster| c.status(&kinds::PERSISTENT_VOLUME_CLAIM, name)["phase"] == "Bound";
+        cluster.until("the PVC is bound", is_bound).await;
+    }
     (cluster, leader)
 }
 
@@ -48,7 +39,7 @@ async fn run_on(cluster: &Cluster, mut workload: Value, claims: &[&str], fields:
     let (spec, before) = (&mut workload["spec"]["template"]["spec"], cluster.ready());
     let volume = |name: &&str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
     spec["volumes"] = claims.iter().map(volume).collect();
-    spec.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    *spec = merged(spec.take(), &fields);
     cluster.create(workload).await;
     cluster.until("the pod runs", |c| c.ready() > before).await;
 }
@@ -56,13 +47,8 @@ async fn run_on(cluster: &Cluster, mut workload: Value, claims: &[&str], fields:
 /// Asserts what a dry run says: its error, or how many PVCs it would move.
 async fn expect(cluster: &Cluster, names: &[&str], node: &str, says: &str) {
     let claims = names.iter().map(|name| (*name).to_owned()).collect();
-    let work = Work::MoveVolumes(Move {
-        claims,
-        node: node.into(),
-        dry_run: Some(true),
-        ..Move::default()
-    });
-    let created = cluster.create(Operation::new("default", work).to_value().unwrap()).await;
+    let work = Move { claims, node: node.into(), dry_run: Some(true), ..Move::default() };
+    let created = cluster.create(json!(Operation::new("default", Work::MoveVolumes(work)))).await;
     let status =
         || Operation::from_value(&cluster.get(&KIND, created.name()).unwrap()).unwrap().status;
     cluster.until("it has finished", |_| status().phase.is_finished()).await;
@@ -125,13 +111,11 @@ async fn refuses_what_is_no_local_volume() {
     expect(&cluster, &["pin"], "n2", "/srv/data").await;
     expect(&cluster, &["none"], "n2", "not exist").await;
     expect(&cluster, &["a"], "n3", "node n3 does not exist").await;
-    cluster.delete(&kinds::STORAGE_CLASS, "local", DeleteOptions::default()).await;
+    cluster.remove(&kinds::STORAGE_CLASS, "local").await;
     expect(&cluster, &["a"], "n2", "StorageClass \"local\"").await;
-    let device = json!({
-        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "local"},
-        "provisioner": storage::PROVISIONER, "parameters": {"option.device": "/x"},
-    });
-    cluster.create(device).await;
+    let device =
+        json!({"provisioner": storage::PROVISIONER, "parameters": {"option.device": "/x"}});
+    cluster.add(&kinds::STORAGE_CLASS, "local", device).await;
     expect(&cluster, &["a"], "n2", "StorageClass \"local\"").await;
 }
 
@@ -143,9 +127,8 @@ async fn refuses_a_lost_volume() {
     let lose = |volume: &mut Value| {
         volume["metadata"]["annotations"][quorate_objects::volume_identity::IDENTITY] = json!(lost);
     };
-    cluster
-        .change(&kinds::PERSISTENT_VOLUME, claim["spec"]["volumeName"].as_str().unwrap(), lose)
-        .await;
+    let name = claim["spec"]["volumeName"].as_str().unwrap();
+    cluster.change(&kinds::PERSISTENT_VOLUME, name, lose).await;
     expect(&cluster, &["a"], "n2", "missing on node n1").await;
 }
 

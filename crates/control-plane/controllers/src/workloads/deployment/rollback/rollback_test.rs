@@ -2,11 +2,10 @@
 
 use quorate_objects::kinds;
 use quorate_objects::rollback::{CONDITION, since};
-use quorate_registry::Write;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::{Cluster, deployment};
+use crate::fake::{Cluster, deployment, image};
 use crate::manager::ControllerManager;
 
 const IMAGE: &str = "/spec/template/spec/containers/0/image";
@@ -15,11 +14,8 @@ fn web(cluster: &Cluster) -> Value {
     cluster.get(&kinds::DEPLOYMENT, "web").unwrap()
 }
 
-fn reason(cluster: &Cluster, condition: &str) -> String {
-    let web = web(cluster);
-    let mut all = web["status"]["conditions"].as_array().into_iter().flatten();
-    let found = all.find(|one| one["type"] == condition);
-    found.and_then(|one| one["reason"].as_str()).unwrap_or_default().to_owned()
+fn reason(cluster: &Cluster, condition: &str) -> Value {
+    cluster.condition(&kinds::DEPLOYMENT, "web", condition)["reason"].take()
 }
 
 /// A cluster with a Deployment of `image` that keeps no history and has not opted in.
@@ -40,7 +36,6 @@ async fn deploy(cluster: &Cluster, image: &str) {
         *web.pointer_mut(IMAGE).unwrap() = json!(image);
     };
     cluster.change(&kinds::DEPLOYMENT, "web", change).await;
-    cluster.settle().await;
 }
 
 async fn start_good() -> (Cluster, ControllerManager) {
@@ -50,12 +45,8 @@ async fn start_good() -> (Cluster, ControllerManager) {
 }
 
 async fn bad_pod(cluster: &Cluster) -> Arc<Pod> {
-    let find = |c: &Cluster| {
-        c.active().into_iter().find(|one| {
-            let image = one.spec.as_ref().unwrap().containers[0].image.as_deref();
-            image == Some("bad") && pod::phase(one) == "Running"
-        })
-    };
+    let is_bad = |one: &Arc<Pod>| image(one) == "bad" && pod::phase(one) == "Running";
+    let find = |c: &Cluster| c.active().into_iter().find(is_bad);
     cluster.until("the bad pod runs", |c| find(c).is_some()).await;
     find(cluster).unwrap()
 }
@@ -65,17 +56,10 @@ async fn crash(cluster: &Cluster) {
     let object = bad_pod(cluster).await;
     let later = quorate_objects::time::timestamp() + jiff::SignedDuration::from_secs(3600);
     let state = json!({"terminated": {"exitCode": 1, "finishedAt": later.to_string()}});
-    let mut status = serde_json::to_value(&object.status).unwrap();
-    status["containerStatuses"] = json!([{"name": "c", "image": "", "imageID": "",
-        "ready": false, "restartCount": 3, "state": state}]);
-    let write = Write::PodStatus {
-        node: pod::node_name(&object).unwrap().to_owned(),
-        namespace: "default".to_owned(),
-        name: object.metadata.name.clone().unwrap(),
-        uid: object.metadata.uid.clone().unwrap(),
-        status: status.to_string().into(),
-    };
-    assert!(cluster.registry.write_batch(vec![write], None).await.iter().all(Result::is_ok));
+    let containers = json!([{"name": "c", "image": "", "imageID": "", "ready": false,
+        "restartCount": 3, "state": state}]);
+    let name = object.metadata.name.as_deref().unwrap();
+    cluster.set_status(&kinds::POD, name, "containerStatuses", containers).await;
 }
 
 async fn until_rolled_back(cluster: &Cluster) {
@@ -112,10 +96,7 @@ async fn unavailable_node_postpones_the_rollback() {
     deploy(&cluster, "bad").await;
     let node = pod::node_name(&*bad_pod(&cluster).await).unwrap().to_owned();
     cluster.silence(&[&node], true);
-    let is_down = |c: &Cluster| {
-        let object = c.registry.cache().get(&kinds::NODE, "", &node).unwrap();
-        !node::is_ready(&object.typed::<Node>().unwrap())
-    };
+    let is_down = |c: &Cluster| c.condition(&kinds::NODE, &node, "Ready")["status"] != "True";
     cluster.until("the node is down", is_down).await;
     crash(&cluster).await;
     cluster.until("postponed", |c| reason(c, CONDITION) == POSTPONED).await;

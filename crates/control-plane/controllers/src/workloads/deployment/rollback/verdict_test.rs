@@ -2,6 +2,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::fake::typed;
 
 const CREATED: i64 = 1000;
 
@@ -16,12 +17,11 @@ fn judge(now: i64) -> Judge {
 fn pod(phase: &str, restarts: i32, state: Value, last: Value) -> Pod {
     let container = json!({"name": "c", "image": "", "imageID": "", "ready": false,
         "restartCount": restarts, "state": state, "lastState": last});
-    serde_json::from_value(json!({
+    typed(json!({
         "metadata": {"name": "p", "creationTimestamp": at(CREATED)},
         "spec": {"nodeName": "n1", "containers": []},
         "status": {"phase": phase, "containerStatuses": [container]},
     }))
-    .unwrap()
 }
 
 fn crashed(restarts: i32, when: i64) -> Pod {
@@ -67,12 +67,11 @@ fn slow_pull_outlasts_a_short_deadline() {
 
 #[test]
 fn refused_pods_fail_after_a_minute() {
-    let set: ReplicaSet = serde_json::from_value(json!({
+    let set: ReplicaSet = typed(json!({
         "spec": {"selector": {}},
         "status": {"replicas": 0, "conditions": [{"type": "ReplicaFailure", "status": "True",
             "reason": "FailedCreate", "message": "quota", "lastTransitionTime": at(CREATED)}]},
-    }))
-    .unwrap();
+    }));
     assert_eq!(judge(1059).refusal(&set), None);
     assert_eq!(judge(1060).refusal(&set).unwrap(), "its pods are refused: quota");
 }
