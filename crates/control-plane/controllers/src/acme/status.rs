@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::Ingress;
 use quorate_objects::acme::{self, CertificateStatus, STATUS_ANNOTATION, State};
 use quorate_objects::own::certificate::{self, Certificate, Status};
-use quorate_registry::{EventType, Propagation};
+use quorate_registry::EventType;
 
 use super::{secret, tolerate};
 use crate::api_access::meta;
@@ -44,7 +44,7 @@ pub(super) async fn prune(
 ) -> Result<(), ControllerError> {
     for old in context.registry().cache().list(&certificate::KIND, Some(namespace)) {
         if !keep.contains_key(old.name()) {
-            tolerate(context.delete(old.kind, &old.meta, None, Propagation::Background).await)?;
+            tolerate(context.remove(old.kind, &old.meta).await)?;
         }
     }
     Ok(())

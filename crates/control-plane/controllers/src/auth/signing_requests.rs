@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use quorate_objects::signing_request::{DENIED, FAILED, conditions, has};
 use quorate_objects::{Kind, kinds, time};
-use quorate_registry::{ObjectEvent, Propagation};
+use quorate_registry::ObjectEvent;
 
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
@@ -45,7 +45,7 @@ impl Controller for SigningRequestCleaner {
         if !left.is_zero() {
             return Ok(Requeue::After(left));
         }
-        self.context.delete(KIND, &request.metadata, None, Propagation::Background).await?;
+        self.context.remove(KIND, &request.metadata).await?;
         Ok(Requeue::Done)
     }
 }

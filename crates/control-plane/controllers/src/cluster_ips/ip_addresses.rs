@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{IPAddress, IPAddressSpec, ParentReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{Kind, kinds};
-use quorate_registry::{ObjectEvent, Propagation};
+use quorate_registry::ObjectEvent;
 
 use crate::api_access::created;
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
@@ -49,7 +49,7 @@ impl IpAddresses {
     }
 
     async fn remove(&self, address: &IPAddress) -> Result<(), ControllerError> {
-        self.context.delete(KIND, &address.metadata, None, Propagation::Background).await
+        self.context.remove(KIND, &address.metadata).await
     }
 }
 

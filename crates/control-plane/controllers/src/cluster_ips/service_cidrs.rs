@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::networking::v1::{ServiceCIDR, ServiceCIDRSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use quorate_objects::{Kind, kinds, time};
-use quorate_registry::{ObjectEvent, Propagation};
+use quorate_registry::ObjectEvent;
 
 use crate::api_access::created;
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
@@ -49,7 +49,7 @@ impl Controller for ServiceCidrs {
             None => {}
             // The spec is immutable. The deletion triggers the creation of the right one.
             Some(present) if is_default && present.spec != spec => {
-                self.context.delete(KIND, &present.metadata, None, Propagation::Background).await?;
+                self.context.remove(KIND, &present.metadata).await?;
             }
             Some(present) => {
                 if let Some(updated) = with_condition(&present, is_default, &cidr) {

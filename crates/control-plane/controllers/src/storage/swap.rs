@@ -11,7 +11,7 @@ use quorate_objects::volume_access::{self, REPLACES, Swap, hold_of, operation_of
 use quorate_objects::volume_backup::{Lineage, REPLACED_BY};
 use quorate_objects::volume_identity::LOSS;
 use quorate_objects::{kinds, pod};
-use quorate_registry::{EventType, Propagation};
+use quorate_registry::EventType;
 
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
@@ -175,7 +175,7 @@ async fn replace_pods(
     for object in context.list::<Pod>(claim.metadata.namespace.as_deref()) {
         let is_placed = pod::is_active(&object) && pod::node_name(&object).is_some();
         if is_placed && volume_access::is_user(&object, name) {
-            context.delete(&kinds::POD, &object.metadata, None, Propagation::Background).await?;
+            context.remove(&kinds::POD, &object.metadata).await?;
         }
     }
     Ok(())

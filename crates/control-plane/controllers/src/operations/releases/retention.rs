@@ -11,7 +11,7 @@ use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::own::operation::Phase;
 use quorate_objects::own::release::{KIND, Release};
 use quorate_objects::{Kind, kinds};
-use quorate_registry::{Object, ObjectEvent, Propagation};
+use quorate_registry::{Object, ObjectEvent};
 use tokio::time::Instant;
 
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
@@ -134,14 +134,13 @@ impl Controller for Retention {
         // An object that cannot be deleted must not keep the others.
         let mut result = Ok(());
         for old in surplus(&releases) {
-            let deleted = context.delete(&KIND, &old.metadata, None, Propagation::Background).await;
+            let deleted = context.remove(&KIND, &old.metadata).await;
             result = result.and(deleted);
         }
         for file in self.expired(&key.namespace, &releases) {
             // Compose names its files by their content, and makes them immutable.
             if file.value()["immutable"] == true && !self.is_used(&file) {
-                let deleted =
-                    context.delete(file.kind, &file.meta, None, Propagation::Background).await;
+                let deleted = context.remove(file.kind, &file.meta).await;
                 result = result.and(deleted);
             }
         }

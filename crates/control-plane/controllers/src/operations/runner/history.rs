@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use quorate_objects::own::operation::{KIND, Operation};
 use quorate_objects::time;
-use quorate_registry::{ObjectEvent, Propagation};
+use quorate_registry::ObjectEvent;
 use tokio::sync::Notify;
 
 use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
@@ -52,7 +52,7 @@ impl Controller for History {
         let surplus: Vec<_> = groups.flat_map(|alike| alike.iter().skip(KEPT)).collect();
         for old in surplus {
             if now.abs_diff(ended(old)) >= MIN_AGE_SECONDS {
-                context.delete(&KIND, &old.metadata, None, Propagation::Background).await?;
+                context.remove(&KIND, &old.metadata).await?;
             }
         }
         Ok(Requeue::Done)

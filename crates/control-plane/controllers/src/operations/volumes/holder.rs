@@ -11,7 +11,7 @@ use quorate_objects::volume_access::{self, HOLD, Holder};
 use quorate_objects::volume_backup::RESTORE_OPERATION;
 use quorate_objects::volume_identity::Loss;
 use quorate_objects::{Typed, kinds, node, pod, storage};
-use quorate_registry::{Object, Propagation, WriteOptions};
+use quorate_registry::{Object, WriteOptions};
 
 use super::{Claim, find_claim, name_of, namespace_of};
 use crate::framework::context::Context;
@@ -95,7 +95,7 @@ pub(super) async fn delete(
                 Box::pin(context.update(&retained(PersistentVolume::clone(&volume)))).await?;
             }
         }
-        Box::pin(context.delete(object.kind, &object.meta, None, Propagation::Background)).await?;
+        Box::pin(context.remove(object.kind, &object.meta)).await?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use quorate_objects::own::volume_backup::{self, VolumeBackup};
 use quorate_objects::volume_access::{HOLD, hold_of};
 use quorate_objects::volume_backup::{Policy, Record, SECRET};
 use quorate_objects::{kinds, time, volume_identity};
-use quorate_registry::{ObjectEvent, Propagation};
+use quorate_registry::ObjectEvent;
 
 use super::{
     Claim, StoredRecord, claim_keys, holder, name_of, namespace_of, operations_on, record,
@@ -67,9 +67,7 @@ impl Schedules {
             && object.status.backups.is_empty()
             && object.status.leftovers.is_empty()
         {
-            self.0
-                .delete(&volume_backup::KIND, &object.metadata, None, Propagation::Background)
-                .await?;
+            self.0.remove(&volume_backup::KIND, &object.metadata).await?;
         }
         Ok(Requeue::Done)
     }

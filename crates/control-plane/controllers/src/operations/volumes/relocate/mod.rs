@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use quorate_objects::own::operation::{Move, Source, Work};
 use quorate_objects::volume_access::{self, HOST_TOOLS, Holder, RESCUE, RSYNC, Swap, hold_of};
 use quorate_objects::{kinds, pod, storage, time, volume_identity};
-use quorate_registry::{DeleteOptions, Propagation};
+use quorate_registry::DeleteOptions;
 use quorate_scheduler::SchedulerOptions;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -126,7 +126,7 @@ async fn start_holder(run: &Run, owner: &Claim, holder: Holder<'_>, bytes: u64) 
     let find = || context.get::<Pod>(run.namespace(), name);
     // The rsync of a broken stream may still be writing.
     if let Some(old) = find().filter(|_| run.is_repeated()) {
-        context.delete(&kinds::POD, &old.metadata, None, Propagation::Background).await?;
+        context.remove(&kinds::POD, &old.metadata).await?;
         let stopping = || Err(StepError::Retry(format!("pod {name} has not stopped")));
         run.wait(|| async { if find().is_some() { stopping() } else { Ok(()) } }).await?;
     }
@@ -285,9 +285,7 @@ async fn clean_up(run: Run) -> StepResult {
             && pod::controller_of(&object.metadata).is_some_and(|it| it.kind == "ReplicaSet")
             && sources.iter().any(|source| volume_access::is_user(&object, &source.claim))
         {
-            run.context()
-                .delete(&kinds::POD, &object.metadata, None, Propagation::Background)
-                .await?;
+            run.context().remove(&kinds::POD, &object.metadata).await?;
         }
     }
     holder::remove(run).await
