@@ -57,9 +57,7 @@ pub enum Severity {
 /// One problem. Prints as `error: FILE:LINE: FIELD: MESSAGE; REMEDY`, on one line.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Diagnostic {
-    /// The file, line and field.
     pub location: Location,
-    /// Error or warning.
     pub severity: Severity,
     /// What is wrong: lower case, without a full stop.
     pub message: String,
@@ -68,7 +66,6 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
-    /// An error.
     pub fn error(at: &Location, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
             location: at.clone(),
@@ -78,18 +75,8 @@ impl Diagnostic {
         }
     }
 
-    /// A warning.
     pub fn warning(at: &Location, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { severity: Severity::Warning, ..Self::error(at, message, remedy) }
-    }
-
-    /// A warning about data.
-    pub fn data_warning(
-        at: &Location,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        Self { severity: Severity::DataWarning, ..Self::error(at, message, remedy) }
     }
 }
 
@@ -120,17 +107,14 @@ impl fmt::Display for Diagnostic {
 pub struct Diagnostics(std::collections::BTreeSet<Diagnostic>);
 
 impl Diagnostics {
-    /// Adds a diagnostic.
     pub fn push(&mut self, diagnostic: Diagnostic) {
         self.0.insert(diagnostic);
     }
 
-    /// Adds an error.
     pub fn error(&mut self, at: &Location, message: impl Into<String>, remedy: impl Into<String>) {
         self.push(Diagnostic::error(at, message, remedy));
     }
 
-    /// Adds a warning.
     pub fn warning(
         &mut self,
         at: &Location,
@@ -140,17 +124,14 @@ impl Diagnostics {
         self.push(Diagnostic::warning(at, message, remedy));
     }
 
-    /// Whether any of them is an error.
     pub fn has_errors(&self) -> bool {
         self.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -158,12 +139,6 @@ impl Diagnostics {
     /// The diagnostics, in the order of file and line.
     pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
         self.0.iter()
-    }
-}
-
-impl From<Diagnostic> for Diagnostics {
-    fn from(diagnostic: Diagnostic) -> Self {
-        Self([diagnostic].into())
     }
 }
 

@@ -26,9 +26,7 @@ pub trait Files {
 /// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// A regular file.
     File,
-    /// A directory.
     Directory,
     /// A socket, pipe or device.
     Other,
@@ -37,7 +35,6 @@ pub enum FileKind {
 /// What [`Files::metadata`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
-    /// The type.
     pub kind: FileKind,
     /// The size of a file in bytes.
     pub len: u64,
@@ -55,7 +52,6 @@ impl MemoryFiles {
         self.with_mode(path, contents, 0o644)
     }
 
-    /// Adds a file with the given permission bits.
     pub fn with_mode(
         mut self,
         path: impl Into<PathBuf>,
@@ -92,11 +88,8 @@ impl Files for MemoryFiles {
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
-        let entries: BTreeSet<_> = self
-            .0
-            .keys()
-            .filter_map(|file| Some(path.join(file.strip_prefix(path).ok()?.components().next()?)))
-            .collect();
+        let below = self.0.keys().filter_map(|file| file.strip_prefix(path).ok()?.iter().next());
+        let entries: BTreeSet<_> = below.map(|name| path.join(name)).collect();
         if entries.is_empty() {
             return Err(io::ErrorKind::NotFound.into());
         }

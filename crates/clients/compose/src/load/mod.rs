@@ -85,13 +85,13 @@ fn read_project(reader: &Reader<'_>) -> Result<Project> {
     let documents = discovery.documents(reader)?;
     let name = discovery.name(reader, &documents)?;
     let profiles = discovery.profiles(reader.options);
-    let Discovery { files, directory, mut environment } = discovery;
+    let Discovery { directory, mut environment, .. } = discovery;
     environment.insert(discover::PROJECT_NAME.to_owned(), name.clone());
 
     let root = assemble::project(reader, &documents, &directory, environment)?;
     // A value that could not be interpolated would cause misleading errors below.
     reader.checkpoint()?;
-    let mut project = Project { name, directory, files, ..Project::default() };
+    let mut project = Project { name, directory, ..Project::default() };
     parse::project(reader, &root, profiles, &mut project)?;
     resolve::project(reader, &mut project);
     Ok(project)

@@ -14,7 +14,6 @@ pub struct Options {
     pub files: Vec<PathBuf>,
     /// The contents of standard input, if `files` has `-`.
     pub stdin: Option<Vec<u8>>,
-    /// `--project-name`.
     pub project_name: Option<String>,
     /// `--project-directory`; by default the directory of the first file.
     pub project_directory: Option<PathBuf>,

@@ -10,7 +10,7 @@ use super::syntax::quote;
 use crate::model::{Dependency, HealthTest, Mount, MountSource, NamespaceMode, Project, Service};
 use crate::{Diagnostic, Location};
 
-/// Completes `depends_on`, `volumes` and `selected`, and reports what is undefined.
+/// Completes `depends_on`, `volumes`, `order` and `selected`, and reports what is undefined.
 pub fn project(reader: &Reader<'_>, project: &mut Project) {
     project.services.values_mut().for_each(add_implied_dependencies);
     for service in project.services.values() {
@@ -33,9 +33,10 @@ pub fn project(reader: &Reader<'_>, project: &mut Project) {
         reader.error(&Location::default(), message, "use a name from the `services` section");
     }
     project.selected = match named.as_slice() {
-        [] => all,
+        [] => all.clone(),
         named => reader.recover(in_order(&project.services, named)).unwrap_or_default(),
     };
+    project.order = all;
 }
 
 fn add_implied_dependencies(service: &mut Service) {

@@ -165,7 +165,6 @@ impl Tree {
         }
     }
 
-    /// The items of a list.
     pub fn items(&self) -> Result<&[Self]> {
         match &self.value {
             Value::List(items) => Ok(items),

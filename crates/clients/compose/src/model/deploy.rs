@@ -8,7 +8,6 @@ use super::{DeviceRequest, Located};
 /// Replicas, resources, placement and updates.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Deploy {
-    /// The replication model.
     pub mode: Mode,
     /// `deploy.replicas` or `scale`.
     pub replicas: Option<u32>,
@@ -22,11 +21,9 @@ pub struct Deploy {
     pub devices: Vec<DeviceRequest>,
     /// Which nodes run the service.
     pub placement: Placement,
-    /// How replicas are replaced.
     pub update_config: UpdateConfig,
     /// Set by `update_config.failure_action: rollback`.
     pub rollback: Option<Rollback>,
-    /// When containers are restarted.
     pub restart_policy: Option<RestartPolicy>,
     /// What the service's name resolves to.
     pub endpoint_mode: EndpointMode,
@@ -45,14 +42,11 @@ pub enum EndpointMode {
 /// The `deploy.mode` key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// `replicated`.
     #[default]
     Replicated,
     /// `global`: one container per node.
     Global,
-    /// `replicated-job`.
     ReplicatedJob,
-    /// `global-job`.
     GlobalJob,
 }
 
@@ -72,7 +66,6 @@ pub struct Placement {
     pub constraints: Vec<Located<Constraint>>,
     /// The attributes to spread over (`preferences`), such as `node.labels.zone`.
     pub spread: Vec<Located<String>>,
-    /// The most replicas on one node.
     pub max_replicas_per_node: Option<u32>,
 }
 
@@ -83,7 +76,6 @@ pub struct Constraint {
     pub attribute: String,
     /// True for `==`, false for `!=`.
     pub equal: bool,
-    /// The value to compare with.
     pub value: String,
 }
 
@@ -108,9 +100,7 @@ pub struct Rollback {
 /// The `deploy.update_config.order` key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateOrder {
-    /// `stop-first`.
     StopFirst,
-    /// `start-first`.
     StartFirst,
 }
 
@@ -119,18 +109,14 @@ pub enum UpdateOrder {
 pub struct RestartPolicy {
     /// Which exits cause a restart.
     pub condition: RestartCondition,
-    /// How many restarts are tried.
     pub max_attempts: Option<u32>,
 }
 
 /// The `deploy.restart_policy.condition` key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestartCondition {
-    /// `none`.
     None,
-    /// `on-failure`.
     OnFailure,
-    /// `any`.
     #[default]
     Any,
 }

@@ -15,7 +15,6 @@ pub struct Device {
     pub permissions: String,
     /// Whether `source` is a name of the Container Device Interface, such as `nvidia.com/gpu=all`.
     pub is_cdi: bool,
-    /// Where it was written.
     pub location: Location,
 }
 
@@ -30,8 +29,6 @@ pub struct DeviceRequest {
     pub ids: Vec<String>,
     /// What the driver must offer, such as `gpu`.
     pub capabilities: Vec<String>,
-    /// The driver's options.
     pub options: BTreeMap<String, String>,
-    /// Where it was written.
     pub location: Location,
 }

@@ -18,19 +18,17 @@ pub use service::*;
 
 use crate::{Diagnostics, Location};
 
-/// An application.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Project {
     /// Matches `[a-z0-9][a-z0-9_-]*`, so it need not be a DNS label.
     pub name: String,
-    /// The project directory.
     pub directory: PathBuf,
-    /// The Compose files that were merged, in order.
-    pub files: Vec<PathBuf>,
     /// The services that the active profiles enable, by name.
     pub services: BTreeMap<String, Service>,
     /// The services of inactive profiles, by name. They were checked for syntax only.
     pub disabled_services: BTreeMap<String, Service>,
+    /// The keys of `services`, each after its dependencies.
+    pub order: Vec<String>,
     /// The services that [`Options::services`](crate::Options::services) names and those that they
     /// depend on, or all of `services` if it names none. Each comes after its dependencies.
     pub selected: Vec<String>,
@@ -49,9 +47,7 @@ pub struct Project {
 /// A value and where it was written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Located<T> {
-    /// The value.
     pub value: T,
-    /// Where it was written.
     pub location: Location,
 }
 

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use super::Origin;
 
-/// A network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {
     /// The name that is not scoped to the project, if one was given.
@@ -14,9 +13,7 @@ pub struct Network {
     pub external: bool,
     /// It has no route to the outside.
     pub internal: bool,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// The locations of its keys.
     pub origin: Origin,
 }
 
@@ -29,11 +26,8 @@ pub struct Volume {
     pub external: bool,
     /// The driver; `None` for `local`.
     pub driver: Option<String>,
-    /// The driver's options.
     pub driver_opts: BTreeMap<String, String>,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// The locations of its keys.
     pub origin: Origin,
 }
 
@@ -42,11 +36,8 @@ pub struct Volume {
 pub struct FileObject {
     /// The name that is not scoped to the project, if one was given.
     pub name: Option<String>,
-    /// Where its contents come from.
     pub source: FileSource,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// The locations of its keys.
     pub origin: Origin,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_objects::own::release::WaitFor;
 
-use super::{Deploy, Device, DeviceRequest, Located, Origin};
+use super::{Deploy, Device, DeviceRequest, Located, Origin, RestartPolicy};
 use crate::Location;
 
 /// A service. Fields are named after the keys of the specification.
@@ -22,9 +22,7 @@ pub struct Service {
 
     /// The image. An enabled service has `image`, `build` or both.
     pub image: Option<String>,
-    /// How to build the image.
     pub build: Option<Build>,
-    /// When to pull the image.
     pub pull_policy: Option<PullPolicy>,
     /// `os[/arch[/variant]]`.
     pub platform: Option<String>,
@@ -35,30 +33,25 @@ pub struct Service {
     pub command: Option<Vec<String>>,
     /// `environment` over `env_file`. Variables without a value are resolved or left out.
     pub environment: BTreeMap<String, String>,
-    /// The working directory in the container.
     pub working_dir: Option<String>,
     /// `user[:group]`, each a name or a number.
     pub user: Option<String>,
     /// Supplementary groups, each a name or a number.
     pub group_add: Vec<String>,
-    /// Keeps standard input open.
     pub stdin_open: bool,
-    /// Allocates a terminal.
     pub tty: bool,
     /// Runs an init process that forwards signals and reaps children.
     pub init: bool,
     /// `labels` over `label_file`, with Docker's syntax: any key and any value.
     pub labels: BTreeMap<String, String>,
-    /// Annotations of the container.
     pub annotations: BTreeMap<String, String>,
 
     /// The services to wait for, including those implied by `links`, `volumes_from` and
     /// `service:NAME` modes. Optional dependencies on disabled services are left out.
     pub depends_on: BTreeMap<String, Dependency>,
-    /// The health check.
     pub healthcheck: Option<Healthcheck>,
     /// The `restart` key; `deploy.restart_policy` takes precedence.
-    pub restart: Option<Restart>,
+    pub restart: Option<RestartPolicy>,
     /// The signal that stops the container, as written.
     pub stop_signal: Option<String>,
     /// How long to wait after the stop signal.
@@ -72,9 +65,7 @@ pub struct Service {
 
     /// Another name under which the service resolves.
     pub container_name: Option<String>,
-    /// The container's host name.
     pub hostname: Option<String>,
-    /// The container's domain name.
     pub domainname: Option<String>,
     /// Networks by key: `default` if the file names none, and empty with `network_mode`.
     pub networks: BTreeMap<String, Attachment>,
@@ -90,9 +81,7 @@ pub struct Service {
     pub route: Option<Route>,
     /// Entries for `/etc/hosts`.
     pub extra_hosts: Vec<ExtraHost>,
-    /// Name servers.
     pub dns: Vec<String>,
-    /// Search domains.
     pub dns_search: Vec<String>,
     /// Resolver options, as in `ndots:2`.
     pub dns_opt: Vec<String>,
@@ -101,16 +90,13 @@ pub struct Service {
     pub volumes: Vec<Mount>,
     /// The services whose mounts have been copied to `volumes`.
     pub volumes_from: Vec<VolumesFrom>,
-    /// Mounted configs.
     pub configs: Vec<FileMount>,
-    /// Mounted secrets.
     pub secrets: Vec<FileMount>,
     /// Mounts the root file system read-only.
     pub read_only: bool,
     /// The size of `/dev/shm` in bytes.
     pub shm_size: Option<u64>,
 
-    /// Runs with all privileges.
     pub privileged: bool,
     /// Capabilities to add, in upper case and without `CAP_`.
     pub cap_add: Vec<String>,
@@ -124,9 +110,7 @@ pub struct Service {
     pub gpus: Vec<DeviceRequest>,
     /// Kernel parameters.
     pub sysctls: BTreeMap<String, String>,
-    /// The PID namespace.
     pub pid: Option<NamespaceMode>,
-    /// The IPC namespace.
     pub ipc: Option<NamespaceMode>,
 }
 
@@ -142,7 +126,6 @@ impl Service {
     }
 }
 
-/// The `build` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Build {
     /// An absolute path, or the URL of a Git repository or an archive.
@@ -155,11 +138,9 @@ pub struct Build {
     pub args: BTreeMap<String, String>,
     /// The stage to build.
     pub target: Option<String>,
-    /// Labels of the image.
     pub labels: BTreeMap<String, String>,
     /// Further names of the image.
     pub tags: Vec<String>,
-    /// Cache sources.
     pub cache_from: Vec<String>,
     /// The network of `RUN` instructions.
     pub network: Option<String>,
@@ -167,11 +148,9 @@ pub struct Build {
     pub extra_hosts: Vec<ExtraHost>,
     /// The size of `/dev/shm` in bytes.
     pub shm_size: Option<u64>,
-    /// Builds without the cache.
     pub no_cache: bool,
     /// Pulls base images even if they are present.
     pub pull: bool,
-    /// Target platforms.
     pub platforms: Vec<String>,
     /// Named contexts: absolute paths or URLs.
     pub additional_contexts: BTreeMap<String, String>,
@@ -181,12 +160,9 @@ pub struct Build {
     pub secrets: Vec<FileMount>,
 }
 
-/// The `pull_policy` key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// `always`.
     Always,
-    /// `never`.
     Never,
     /// `missing` or `if_not_present`.
     Missing,
@@ -197,20 +173,17 @@ pub enum PullPolicy {
 /// An entry of `depends_on`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
-    /// What to wait for.
     pub condition: WaitFor,
     /// If false, a dependency that fails causes only a warning.
     pub required: bool,
     /// Restart this service when the dependency is updated.
     pub restart: bool,
-    /// Where it was written.
     pub location: Location,
 }
 
 /// The `healthcheck` section. Zero values, which mean "the default" to Docker, are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Healthcheck {
-    /// The check.
     pub test: HealthTest,
     /// The time between checks.
     pub interval: Option<Duration>,
@@ -238,27 +211,8 @@ pub enum HealthTest {
     Shell(String),
 }
 
-/// The `restart` key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restart {
-    /// `no`.
-    No,
-    /// `always`.
-    Always,
-    /// `on-failure[:MAX_RETRIES]`.
-    OnFailure(Option<u32>),
-    /// `unless-stopped`.
-    UnlessStopped,
-}
-
-/// An entry of `post_start` or `pre_stop`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hook {
-    /// The program and its arguments.
-    pub command: Vec<String>,
-    /// Where it was written.
-    pub location: Location,
-}
+/// An entry of `post_start` or `pre_stop`: the program and its arguments.
+pub type Hook = Located<Vec<String>>;
 
 /// A service's membership of a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -272,7 +226,6 @@ pub struct Attachment {
 /// The value of `network_mode`, `pid` or `ipc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NamespaceMode {
-    /// `host`.
     Host,
     /// `service:NAME`.
     Service(String),
@@ -280,19 +233,16 @@ pub enum NamespaceMode {
     Other(String),
 }
 
-/// An entry of `links`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// The other service.
     pub service: String,
     /// The name under which it is reached; its own if none was given.
     pub alias: String,
-    /// Where it was written.
     pub location: Location,
 }
 
 /// A published port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Port {
     /// The port in the container.
     pub target: u16,
@@ -302,7 +252,6 @@ pub struct Port {
     pub published_end: Option<u16>,
     /// The host address to listen on.
     pub host_ip: Option<IpAddr>,
-    /// The transport protocol.
     pub protocol: Protocol,
     /// `mode: host` rather than `ingress`.
     pub host_mode: bool,
@@ -310,7 +259,6 @@ pub struct Port {
     pub name: Option<String>,
     /// The application protocol, such as `http`.
     pub app_protocol: Option<String>,
-    /// Where it was written.
     pub location: Location,
 }
 
@@ -325,46 +273,34 @@ pub struct Route {
     pub tls: bool,
 }
 
-/// A transport protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
-    /// TCP.
     #[default]
     Tcp,
-    /// UDP.
     Udp,
-    /// SCTP.
     Sctp,
 }
 
-/// An entry of `extra_hosts`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExtraHost {
-    /// The host name.
     pub name: String,
     /// Its address; `None` for `host-gateway`.
     pub address: Option<IpAddr>,
-    /// Where it was written.
     pub location: Location,
 }
 
 /// A volume, bind mount or tmpfs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
-    /// What is mounted.
     pub source: MountSource,
     /// The absolute path in the container, without a trailing slash.
     pub target: String,
-    /// Mounts it read-only.
     pub read_only: bool,
-    /// Where it was written.
     pub location: Location,
 }
 
-/// What a [`Mount`] mounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MountSource {
-    /// A volume.
     Volume {
         /// A key of [`Project::volumes`](super::Project::volumes); `None` if it is anonymous.
         name: Option<String>,
@@ -386,19 +322,14 @@ pub enum MountSource {
     Tmpfs {
         /// The limit in bytes.
         size: Option<u64>,
-        /// The permission bits.
         mode: Option<u32>,
     },
 }
 
-/// An entry of `volumes_from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumesFrom {
-    /// The other service.
     pub service: String,
-    /// Mounts its volumes read-only.
     pub read_only: bool,
-    /// Where it was written.
     pub location: Location,
 }
 
@@ -409,12 +340,8 @@ pub struct FileMount {
     pub source: String,
     /// The absolute path in the container; by default `/SOURCE` or `/run/secrets/SOURCE`.
     pub target: String,
-    /// The owner.
     pub uid: Option<u32>,
-    /// The group.
     pub gid: Option<u32>,
-    /// The permission bits.
     pub mode: Option<u32>,
-    /// Where it was written.
     pub location: Location,
 }

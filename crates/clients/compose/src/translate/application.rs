@@ -105,7 +105,6 @@ impl DataGroup {
 pub struct DockerVolume {
     /// The name that Docker Compose gives it.
     pub name: String,
-    /// The name of its PVC.
     pub claim: String,
 }
 
@@ -116,7 +115,6 @@ pub struct AnonymousVolume {
     pub service: String,
     /// Its path in the container.
     pub target: String,
-    /// The name of its PVC.
     pub claim: String,
 }
 
@@ -156,7 +154,6 @@ pub struct Workload {
     pub service: String,
     /// The name of [`Self::object`] and of its container, and the value of the service label.
     pub name: String,
-    /// The kind of [`Self::object`].
     pub kind: WorkloadKind,
     /// Whether it is a Job that is known to end. A Job that only stands for a `restart` policy may be
     /// a server, so nobody should wait for it to complete.
@@ -172,7 +169,6 @@ pub struct Workload {
     pub unhealthy_after: Option<Duration>,
     /// The enabled services that it waits for.
     pub dependencies: Vec<Dependency>,
-    /// The image to build for it.
     pub build: Option<Build>,
 }
 

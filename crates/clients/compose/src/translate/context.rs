@@ -111,24 +111,15 @@ impl<'a> Context<'a> {
     pub fn check_key(&mut self, key: &str, at: &Location) -> bool {
         let prefix = key.split_once('/').map_or("", |(prefix, _)| prefix);
         let reserved = prefix.ends_with("compose.quorate.dev") || CONTROLLER_LABELS.contains(&key);
-        if reserved {
-            self.diagnostics.warning(
-                at,
-                format!("\"{key}\" is reserved and is left out"),
-                "rename it",
-            );
-            return false;
-        }
-        let valid = names::is_label_key(key);
-        if !valid {
-            let message = format!("\"{key}\" is not a valid Kubernetes key and is left out");
-            self.diagnostics.warning(
-                at,
-                message,
-                "use at most 63 letters, digits, '-', '_' and '.'",
-            );
-        }
-        valid
+        let (problem, remedy) = if reserved {
+            ("is reserved", "rename it")
+        } else if !names::is_label_key(key) {
+            ("is not a valid Kubernetes key", "use at most 63 letters, digits, '-', '_' and '.'")
+        } else {
+            return true;
+        };
+        self.diagnostics.warning(at, format!("\"{key}\" {problem} and is left out"), remedy);
+        false
     }
 }
 

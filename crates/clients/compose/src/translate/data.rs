@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::volumes::{bound_directory, claim_name, named_volumes};
 use super::{DataGroup, DockerVolume, names};
-use crate::model::{Mode, Mount, MountSource, Project, Service};
+use crate::model::{Mode, Mount, MountSource, Project, Service, Volume};
 use crate::{FileKind, Files};
 
 /// Whether a path is among the files of the project in `directory`.
@@ -94,12 +94,9 @@ impl Sharing {
         for service in project.services.values() {
             let paths = mounts(service).filter_map(|mount| data_path(project, mount, files));
             let directories = paths.flat_map(|path| overlapping(&written, path));
-            let volumes = named_volumes(service).filter(|key| {
-                project
-                    .volumes
-                    .get(*key)
-                    .is_some_and(|v| !v.external && bound_directory(v).is_none())
-            });
+            let is_own = |volume: &Volume| !volume.external && bound_directory(volume).is_none();
+            let volumes =
+                named_volumes(service).filter(|key| project.volumes.get(*key).is_some_and(is_own));
             let mut stores: BTreeSet<_> =
                 volumes.map(Store::Volume).chain(directories.map(Store::Directory)).collect();
             let (joined, apart): (Vec<_>, Vec<_>) =

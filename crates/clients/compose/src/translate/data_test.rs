@@ -3,11 +3,6 @@ use crate::translate::testing::*;
 use crate::translate::{Application, ImageVolumes, TranslateOptions};
 use crate::{Diagnostics, MemoryFiles};
 
-fn claims<'a>(app: &'a Application, service: &str) -> Vec<&'a str> {
-    let volumes = app.pod(service)["volumes"].as_array().into_iter().flatten();
-    volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).collect()
-}
-
 #[test]
 fn services_that_share_data_list_the_same_claims() {
     let file = "services:
@@ -23,12 +18,12 @@ volumes: {v: {}}";
     let app = with_files(file, files);
     let pin = pin_name("app", Path::new("/app/data"));
     for service in ["writer", "nested", "reader", "above", "by_volume"] {
-        assert_eq!(claims(&app, service), ["app-v", &pin], "{service}");
+        assert_eq!(app.claims(service), ["app-v", &pin], "{service}");
     }
     assert_eq!(app.find("PersistentVolumeClaim", &pin)["spec"]["storageClassName"], LOCAL_CLASS);
     assert_eq!(app.pod("reader")["volumes"][0]["hostPath"]["type"], "File");
-    assert_eq!(claims(&app, "apart"), [pin_name("app", Path::new("/app-data"))]);
-    assert!(claims(&app, "free").is_empty());
+    assert_eq!(app.claims("apart"), [pin_name("app", Path::new("/app-data"))]);
+    assert!(app.claims("free").is_empty());
     assert_eq!(app.data.len(), 2);
     assert!(app.data.iter().flat_map(|group| &group.volumes).map(|v| &v.name).eq(["app_v"]));
 }
@@ -56,7 +51,7 @@ fn with_image_volumes(keys: &str) -> Application {
 #[test]
 fn an_images_volume_is_an_anonymous_volume_unless_something_is_mounted_there() {
     let app = with_image_volumes("tmpfs: /a, deploy: {update_config: {order: start-first}}");
-    assert_eq!(claims(&app, "web"), claims(&web("volumes: [/b]"), "web"));
+    assert_eq!(app.claims("web"), web("volumes: [/b]").claims("web"));
     assert_eq!(app.of_kind("PersistentVolumeClaim").len(), 1);
     assert_eq!(app.workload("web").object["spec"]["strategy"]["type"], "Recreate");
     app.assert_warns("needs its anonymous volume");

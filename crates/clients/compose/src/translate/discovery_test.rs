@@ -56,10 +56,8 @@ fn a_service_has_a_virtual_ip_unless_it_asks_for_its_pods_addresses() {
         let (spec, metadata) =
             (&app.find("Service", "web")["spec"], &app.find("Service", "web")["metadata"]);
         assert!(spec.get("clusterIP").is_none() && app.warnings.is_empty(), "{app:?}");
-        assert_eq!(
-            spec["ports"],
-            json!([{"name": format!("tcp-{port}"), "protocol": "TCP", "port": port}])
-        );
+        let ports = json!([{"name": format!("tcp-{port}"), "protocol": "TCP", "port": port}]);
+        assert_eq!(spec["ports"], ports);
         assert_eq!(metadata["annotations"][ALL_PORTS_ANNOTATION], "true");
         assert_eq!(metadata["annotations"][RESOLVE_SELF_ANNOTATION] == "true", resolves_self);
     }

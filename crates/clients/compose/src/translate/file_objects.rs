@@ -100,11 +100,8 @@ impl Builder<'_, '_> {
             None => {
                 let object = names::object(name);
                 self.context.require(kind.name(), &object, Some(&path));
-                self.object_volume(
-                    kind,
-                    &object,
-                    json!([{"key": path, "path": path, "mode": mode}]),
-                )
+                let items = json!([{"key": path, "path": path, "mode": mode}]);
+                self.object_volume(kind, &object, items)
             }
             Some(Ok(bytes)) => {
                 let mut metadata = json!({});
@@ -195,14 +192,11 @@ impl Builder<'_, '_> {
     }
 
     fn object_volume(&mut self, kind: ObjectKind, name: &str, items: Value) -> String {
-        match kind {
-            ObjectKind::ConfigMap => {
-                self.add_volume("configMap", json!({"name": name, "items": items}))
-            }
-            ObjectKind::Secret => {
-                self.add_volume("secret", json!({"secretName": name, "items": items}))
-            }
-        }
+        let (source, field) = match kind {
+            ObjectKind::ConfigMap => ("configMap", "name"),
+            ObjectKind::Secret => ("secret", "secretName"),
+        };
+        self.add_volume(source, json!({field: name, "items": items}))
     }
 }
 

@@ -29,8 +29,6 @@ mod templates;
 mod volumes;
 mod workload;
 
-use std::collections::BTreeSet;
-
 pub use self::application::*;
 use self::context::Context;
 pub use self::data::{is_in_project, pin};
@@ -38,7 +36,7 @@ pub use self::image_config::{IMAGE_CONFIG_ANNOTATION, ImageConfig};
 pub use self::names::{namespace_name, project_label, service_label};
 pub use self::release::{files, spec_of};
 pub use self::volumes::{claim_name, claim_spec, named_volumes};
-use crate::model::{Project, Service};
+use crate::model::Project;
 use crate::{Diagnostics, Files, Location};
 
 /// Translates all enabled services of a project. Equal inputs give equal objects.
@@ -61,10 +59,8 @@ pub fn translate(
     let label = project_label(&project.name);
     shared.extend(directories.map(|path| pin(&label, &context.namespace, path)));
     shared.extend(networks::policies(&mut context));
-    let workloads = in_dependency_order(project)
-        .into_iter()
-        .map(|service| service::translate(&mut context, service))
-        .collect();
+    let services = project.order.iter().filter_map(|name| project.services.get(name));
+    let workloads = services.map(|service| service::translate(&mut context, service)).collect();
     let Context { diagnostics, namespace, external, sharing, .. } = context;
     if diagnostics.has_errors() {
         return Err(diagnostics);
@@ -78,22 +74,6 @@ pub fn translate(
         data: sharing.groups.into_iter().filter(|group| group.claims().next().is_some()).collect(),
         warnings: diagnostics.into_iter().collect(),
     })
-}
-
-/// The enabled services, each after its dependencies. The loader has refused cycles.
-fn in_dependency_order(project: &Project) -> Vec<&Service> {
-    let (mut order, mut seen) = (Vec::new(), BTreeSet::new());
-    let mut stack: Vec<_> = project.services.values().rev().map(|one| (one, false)).collect();
-    while let Some((service, expanded)) = stack.pop() {
-        if expanded {
-            order.push(service);
-        } else if seen.insert(&service.name) {
-            stack.push((service, true));
-            let dependencies = service.depends_on.keys().filter_map(|n| project.services.get(n));
-            stack.extend(dependencies.rev().map(|one| (one, false)));
-        }
-    }
-    order
 }
 
 #[cfg(test)]

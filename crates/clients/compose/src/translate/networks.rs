@@ -118,11 +118,8 @@ impl Builder<'_, '_> {
             ),
             Some(NamespaceMode::Other(mode)) => {
                 let message = format!("\"{mode}\" is not supported");
-                self.refuse(
-                    self.at("network_mode"),
-                    message,
-                    "use host, none, bridge, or networks",
-                );
+                let remedy = "use host, none, bridge, or networks";
+                self.refuse(self.at("network_mode"), message, remedy);
             }
         }
         for key in &keys {
@@ -140,10 +137,8 @@ impl Builder<'_, '_> {
             }],
             "ports": [{"protocol": "UDP", "port": 53}, {"protocol": "TCP", "port": 53}],
         });
-        self.policy(
-            "-internal",
-            json!({"policyTypes": ["Egress"], "egress": [{"to": peers}, dns]}),
-        );
+        let spec = json!({"policyTypes": ["Egress"], "egress": [{"to": peers}, dns]});
+        self.policy("-internal", spec);
         Reach::Internal
     }
 

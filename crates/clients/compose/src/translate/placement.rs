@@ -38,11 +38,8 @@ impl Builder<'_, '_> {
         let (os, arch) = (parts.next(), parts.next().map(architecture));
         if os != Some("linux") || !arch.is_none_or(names::is_label_value) {
             let message = format!("nodes run only Linux containers, not {platform}");
-            self.refuse(
-                self.at("platform"),
-                message,
-                "use an image for linux/amd64 or linux/arm64",
-            );
+            let remedy = "use an image for linux/amd64 or linux/arm64";
+            self.refuse(self.at("platform"), message, remedy);
         } else if let Some(arch) = arch {
             self.pod["nodeSelector"][ARCH_LABEL] = json!(arch);
         }
@@ -108,9 +105,8 @@ impl Builder<'_, '_> {
             let remedy = "use at most 63 letters, digits, '-', '_' and '.'";
             self.refuse(location, format!("no node can have the value \"{value}\""), remedy);
         }
-        Some(
-            json!({"key": label, "operator": if *equal { "In" } else { "NotIn" }, "values": [value]}),
-        )
+        let operator = if *equal { "In" } else { "NotIn" };
+        Some(json!({"key": label, "operator": operator, "values": [value]}))
     }
 
     fn role(&mut self, role: &str, equal: bool, at: &Location) -> Option<Value> {
@@ -141,11 +137,8 @@ impl Builder<'_, '_> {
                 self.container["resources"]["limits"][name] = json!(quantity(limit));
                 if reserved.is_some_and(|reserved| reserved > limit) {
                     let message = format!("more {name} is reserved than the limit allows");
-                    self.refuse(
-                        self.at("deploy.resources.reservations"),
-                        message,
-                        "raise the limit",
-                    );
+                    let at = self.at("deploy.resources.reservations");
+                    self.refuse(at, message, "raise the limit");
                 }
             }
             // Without a request, Kubernetes would reserve the whole limit.

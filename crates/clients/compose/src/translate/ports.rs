@@ -121,11 +121,8 @@ impl Builder<'_, '_> {
             (None, None) => Some(Exposure::NodePort),
             (None, Some(address)) => {
                 let message = format!("a random port cannot be limited to {address}");
-                self.refuse(
-                    location,
-                    message,
-                    format!("name one, as in {address}:{target}:{target}"),
-                );
+                let remedy = format!("name one, as in {address}:{target}:{target}");
+                self.refuse(location, message, remedy);
                 None
             }
         }
@@ -133,11 +130,8 @@ impl Builder<'_, '_> {
 
     fn reserve(&mut self, number: u16, protocol: &'static str, at: &Location) {
         if RESERVED.contains(&(number, protocol)) {
-            self.refuse(
-                at,
-                format!("port {number} is reserved for the cluster"),
-                "publish another",
-            );
+            let message = format!("port {number} is reserved for the cluster");
+            self.refuse(at, message, "publish another");
         } else if let Some(other) = self.context.published.insert((number, protocol), at.clone()) {
             let message = format!("{} publishes port {number} too", other.field);
             self.refuse(at, message, "publish another");
@@ -186,10 +180,8 @@ impl Builder<'_, '_> {
         let exposed = expose.iter().map(|(port, protocol)| (*port, protocol_name(*protocol)));
         for (port, protocol) in published.iter().map(|p| (p.target, p.protocol)).chain(exposed) {
             if listed.insert((port, protocol)) {
-                push(
-                    &mut self.container["ports"],
-                    json!({"containerPort": port, "protocol": protocol}),
-                );
+                let entry = json!({"containerPort": port, "protocol": protocol});
+                push(&mut self.container["ports"], entry);
             }
         }
     }
@@ -206,10 +198,8 @@ impl Builder<'_, '_> {
         if !open.is_empty() {
             let entry = |(port, protocol)| json!({"port": port, "protocol": protocol});
             let ports: Vec<Value> = open.into_iter().map(entry).collect();
-            self.policy(
-                FIXED_SUFFIX,
-                json!({"policyTypes": ["Ingress"], "ingress": [{"ports": ports}]}),
-            );
+            let spec = json!({"policyTypes": ["Ingress"], "ingress": [{"ports": ports}]});
+            self.policy(FIXED_SUFFIX, spec);
         }
     }
 }

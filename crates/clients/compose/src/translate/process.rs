@@ -110,13 +110,12 @@ impl Builder<'_, '_> {
     fn hook_command(&mut self, hooks: &[Hook]) -> Option<Vec<String>> {
         match hooks {
             [] => None,
-            [Hook { command, location: _ }] => Some(command.clone()),
+            [hook] => Some(hook.value.clone()),
             [_, second, ..] => {
                 let message = "several hooks run through the image's /bin/sh";
                 self.warn(&second.location, message, "use one hook if the image has no shell");
                 let quote = |word: &String| format!("'{}'", word.replace('\'', r"'\''"));
-                let line =
-                    |hook: &Hook| hook.command.iter().map(quote).collect::<Vec<_>>().join(" ");
+                let line = |hook: &Hook| hook.value.iter().map(quote).collect::<Vec<_>>().join(" ");
                 let script = hooks.iter().map(line).collect::<Vec<_>>().join(" && ");
                 Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), script])
             }

@@ -152,10 +152,8 @@ impl Builder<'_, '_> {
                 let message = format!("{name} belongs to the node, not to the container");
                 self.refuse(self.at(&format!("sysctls.{name}")), message, "set it on the nodes");
             }
-            push(
-                &mut self.pod["securityContext"]["sysctls"],
-                json!({"name": name, "value": value}),
-            );
+            let entry = json!({"name": name, "value": value});
+            push(&mut self.pod["securityContext"]["sysctls"], entry);
         }
     }
 }

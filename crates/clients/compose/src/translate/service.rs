@@ -10,7 +10,7 @@ use super::context::{Context, push};
 use super::workload::{self, Lifetime};
 use super::{Workload, names};
 use crate::model::{self, Service};
-use crate::{Diagnostic, Location};
+use crate::{Diagnostic, Location, Severity};
 
 /// Annotation of a pod template: hashes of the dependencies whose update restarts it.
 const DEPENDENCIES_ANNOTATION: &str = "compose.quorate.dev/restart-with";
@@ -138,7 +138,8 @@ impl<'a, 'c> Builder<'a, 'c> {
     }
 
     pub fn warn_of_data(&mut self, at: &Location, message: String, remedy: &str) {
-        self.context.diagnostics.push(Diagnostic::data_warning(at, message, remedy));
+        let warning = Diagnostic::warning(at, message, remedy);
+        self.context.diagnostics.push(Diagnostic { severity: Severity::DataWarning, ..warning });
     }
 
     pub fn refuse(&mut self, at: &Location, message: impl Into<String>, remedy: impl Into<String>) {

@@ -61,15 +61,18 @@ impl Application {
         &self.pod(service)["containers"][0]
     }
 
+    pub(super) fn claims(&self, service: &str) -> Vec<&str> {
+        let volumes = self.pod(service)["volumes"].as_array().into_iter().flatten();
+        volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).collect()
+    }
+
     pub(super) fn of_kind(&self, kind: &str) -> Vec<&Value> {
         self.objects().filter(|object| object["kind"] == kind).collect()
     }
 
     pub(super) fn find(&self, kind: &str, name: &str) -> &Value {
-        self.of_kind(kind)
-            .into_iter()
-            .find(|object| object["metadata"]["name"] == name)
-            .expect(name)
+        let mut objects = self.of_kind(kind).into_iter();
+        objects.find(|object| object["metadata"]["name"] == name).expect(name)
     }
 
     #[track_caller]

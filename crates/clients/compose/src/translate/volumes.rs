@@ -162,10 +162,8 @@ impl Builder<'_, '_> {
             return self.warn(at, "the mount at /dev/shm takes precedence", "remove shm_size");
         }
         let volume = self.memory_volume(Some(size), None);
-        self.mount(
-            VolumeMount { volume: &volume, target: SHARED_MEMORY, ..Default::default() },
-            at,
-        );
+        let mount = VolumeMount { volume: &volume, target: SHARED_MEMORY, ..Default::default() };
+        self.mount(mount, at);
     }
 }
 

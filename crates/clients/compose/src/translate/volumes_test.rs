@@ -1,18 +1,11 @@
 use super::*;
 use crate::translate::testing::*;
 
-fn claims_of(pod: &Value) -> BTreeSet<&str> {
-    let volumes = pod["volumes"].as_array().unwrap().iter();
-    volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).collect()
-}
-
 #[test]
 fn volumes_are_populated_unless_nocopy() {
     let mounts = "volumes: ['my_data:/a', 'my_data:/b:ro', 'old:/c:nocopy', /d]";
-    let app = application(&format!(
-        "{}volumes: {{my_data: {{}}, unused: {{}}, old: {{external: true, name: one_data}}}}",
-        web_file(mounts)
-    ));
+    let volumes = "volumes: {my_data: {}, unused: {}, old: {external: true, name: one_data}}";
+    let app = application(&(web_file(mounts) + volumes));
     let claims = app.of_kind(CLAIM_KIND);
     assert_eq!(claims.len(), 2);
     assert_eq!(claims[0]["metadata"]["name"], "app-my-data");
@@ -37,10 +30,10 @@ fn volumes_that_one_service_needs_together_are_placed_together() {
 volumes: {one: {}, two: {}, three: {}}",
     );
     for service in ["a", "b", "both"] {
-        assert_eq!(claims_of(app.pod(service)), ["app-one", "app-two"].into());
+        assert_eq!(BTreeSet::from_iter(app.claims(service)), ["app-one", "app-two"].into());
     }
     assert_eq!(app.container("a")["volumeMounts"].as_array().unwrap().len(), 1);
-    assert_eq!(claims_of(app.pod("apart")), ["app-three"].into());
+    assert_eq!(app.claims("apart"), ["app-three"]);
 }
 
 #[test]
@@ -50,9 +43,8 @@ fn of_driver_options_only_a_bind_is_translated() {
     };
     let app = application(&file("{type: none, o: bind, device: /srv/v}"));
     assert_eq!(app.pod("web")["volumes"][0]["hostPath"]["path"], "/srv/v");
-    assert!(
-        app.data[0].volumes.is_empty() && app.data[0].directories.contains_key(Path::new("/srv/v"))
-    );
+    assert!(app.data[0].volumes.is_empty());
+    assert!(app.data[0].directories.contains_key(Path::new("/srv/v")));
     let found = errors(&file("{type: nfs, o: addr=192.0.2.1, device: ':/v'}"));
     assert!(found.contains("compose.yaml:3: volumes.v.driver_opts"), "{found}");
 }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::Location;
 use crate::model::{
-    Deploy, Mode, Restart, RestartCondition, RestartPolicy, Rollback, UpdateConfig, UpdateOrder,
+    Deploy, Mode, RestartCondition, RestartPolicy, Rollback, UpdateConfig, UpdateOrder,
 };
 
 /// Annotation of a Job's pod: a successful exit does not count if the pod was told to stop.
@@ -40,7 +40,7 @@ type Stated<'a> = Option<(RestartPolicy, &'a Location)>;
 pub(super) fn finish(
     b: &mut Builder<'_, '_>,
     deploy: &Deploy,
-    restart: Option<Restart>,
+    restart: Option<RestartPolicy>,
     unhealthy_after: Option<Duration>,
 ) -> Lifetime {
     #[rustfmt::skip]
@@ -51,11 +51,8 @@ pub(super) fn finish(
     let replicas = replicas.unwrap_or(1);
     b.resources(*limits, *reservations);
     b.placement(placement, replicas);
-    let restart = match (restart_policy, restart) {
-        (Some(policy), _) => Some((*policy, b.at("deploy.restart_policy"))),
-        (None, Some(restart)) => Some((as_policy(restart), b.at("restart"))),
-        (None, None) => None,
-    };
+    let of_deploy = restart_policy.map(|policy| (policy, b.at("deploy.restart_policy")));
+    let restart = of_deploy.or(restart.map(|policy| (policy, b.at("restart"))));
     let (kind, must_complete) = b.kind(*mode, restart);
     // A migration that borrows a server's image would never pass that image's check.
     let inherits =
@@ -86,37 +83,22 @@ pub(super) fn finish(
     b.context.template_hashes.insert(b.service.name.clone(), hash);
     let mut object = b.object(kind_name, "");
     b.context.add_labels(&mut object["metadata"], labels, &b.service.origin, "deploy.labels");
-    if kind == WorkloadKind::Job {
-        object["metadata"]["annotations"][SPEC_HASH_ANNOTATION] =
-            json!(names::hash(&spec.to_string()));
-    }
-    if rolls_back {
-        object["metadata"]["annotations"][rollback::ANNOTATION] = json!("true");
-    }
-    let dependencies: Vec<&str> = b.service.depends_on.keys().map(String::as_str).collect();
-    if !dependencies.is_empty() {
-        object["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!(dependencies.join(","));
-    }
-    if let Some(ImageVolumes { image, paths }) =
-        b.context.options.image_volumes.get(&b.service.name)
-    {
-        let record = json!({"image": image, "paths": paths}).to_string();
-        object["metadata"]["annotations"][IMAGE_VOLUMES_ANNOTATION] = json!(record);
-    }
-    if let Some(config) = b.context.image_config(&b.service.name) {
-        object["metadata"]["annotations"][IMAGE_CONFIG_ANNOTATION] = json!(config.encode());
+    let (context, service) = (&b.context, b.service);
+    let needs = Vec::from_iter(service.depends_on.keys().map(String::as_str));
+    let volumes = context.options.image_volumes.get(&service.name);
+    let record = |one: &ImageVolumes| json!({"image": one.image, "paths": one.paths}).to_string();
+    for (key, value) in [
+        (SPEC_HASH_ANNOTATION, (kind == WorkloadKind::Job).then(|| names::hash(&spec.to_string()))),
+        (rollback::ANNOTATION, rolls_back.then(|| "true".to_owned())),
+        (DEPENDS_ON_ANNOTATION, (!needs.is_empty()).then(|| needs.join(","))),
+        (IMAGE_VOLUMES_ANNOTATION, volumes.map(record)),
+        (IMAGE_CONFIG_ANNOTATION, context.image_config(&service.name).map(|one| one.encode())),
+    ] {
+        let Some(value) = value else { continue };
+        object["metadata"]["annotations"][key] = json!(value);
     }
     object["spec"] = spec;
     Lifetime { kind, must_complete, unhealthy_after, object }
-}
-
-fn as_policy(restart: Restart) -> RestartPolicy {
-    let (condition, max_attempts) = match restart {
-        Restart::No => (RestartCondition::None, None),
-        Restart::OnFailure(attempts) => (RestartCondition::OnFailure, attempts),
-        Restart::Always | Restart::UnlessStopped => (RestartCondition::Any, None),
-    };
-    RestartPolicy { condition, max_attempts }
 }
 
 /// The parameters of a rolling update. Swarm's default is one at a time, the old one first.
@@ -175,7 +157,7 @@ impl Builder<'_, '_> {
     fn may_end_on_success(&self) -> bool {
         let (service, deploy) = (self.service, &self.service.deploy);
         let image = self.context.image_config(&service.name).filter(|_| !self.has_own_command());
-        matches!(service.restart, Some(Restart::OnFailure(_)))
+        service.restart.is_some_and(|policy| policy.condition == RestartCondition::OnFailure)
             && deploy.restart_policy.is_none()
             && deploy.replicas.unwrap_or(1) == 1
             && deploy.update_config == UpdateConfig::default()

@@ -64,10 +64,8 @@ fn the_strategy_follows_order_and_parallelism() {
         ("update_config: {order: start-first, parallelism: 0}", json!("100%"), 0),
     ] {
         let found = strategy(&format!("deploy: {{{deploy}}}"));
-        assert_eq!(
-            found["rollingUpdate"],
-            json!({"maxSurge": surge, "maxUnavailable": unavailable})
-        );
+        let limits = json!({"maxSurge": surge, "maxUnavailable": unavailable});
+        assert_eq!(found["rollingUpdate"], limits);
     }
 }
 
@@ -90,10 +88,8 @@ fn dependencies_are_recorded_without_replacing_pods() {
         assert_eq!(annotation(&dependent, DEPENDS_ON_ANNOTATION), "cache,my_db");
         assert_eq!(annotation(&alone, DEPENDS_ON_ANNOTATION), Value::Null);
         assert_eq!(alone["spec"], dependent["spec"]);
-        assert_eq!(
-            annotation(&alone, SPEC_HASH_ANNOTATION),
-            annotation(&dependent, SPEC_HASH_ANNOTATION)
-        );
+        let hash = |object: &Value| annotation(object, SPEC_HASH_ANNOTATION);
+        assert_eq!(hash(&alone), hash(&dependent));
     }
 }
 

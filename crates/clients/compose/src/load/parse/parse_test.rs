@@ -2,7 +2,8 @@ use std::time::Duration;
 
 use crate::load::testing::{Fixture, environment};
 use crate::model::{
-    Constraint, FileSource, HealthTest, MountSource, Protocol, Resources, Restart, UpdateOrder,
+    Constraint, FileSource, HealthTest, MountSource, Protocol, Resources, RestartCondition,
+    UpdateOrder,
 };
 
 #[test]
@@ -97,7 +98,8 @@ fn health_checks_and_restarts() {
     let web = Fixture::web("healthcheck: {interval: 1m, timeout: 0s}, restart: 'on-failure:3'");
     let check = web.service().healthcheck.unwrap();
     assert_eq!((check.interval, check.timeout), (Some(Duration::from_secs(60)), None));
-    assert_eq!(web.service().restart, Some(Restart::OnFailure(Some(3))));
+    let restart = web.service().restart.unwrap();
+    assert_eq!((restart.condition, restart.max_attempts), (RestartCondition::OnFailure, Some(3)));
 }
 
 #[test]
@@ -136,10 +138,8 @@ secrets: {s: {environment: S}, e: {external: {name: real}}, unused: {environment
     let web = &project.services["web"];
     assert_eq!(web.configs[0].target, "/c");
     let key = &web.secrets[1];
-    assert_eq!(
-        (key.target.as_str(), key.mode, key.uid),
-        ("/run/secrets/key", Some(0o440), Some(7))
-    );
+    assert_eq!(key.target, "/run/secrets/key");
+    assert_eq!((key.mode, key.uid), (Some(0o440), Some(7)));
 }
 
 #[test]

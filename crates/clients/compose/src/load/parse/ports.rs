@@ -56,17 +56,14 @@ fn short(tree: &Tree) -> Result<Vec<Port>> {
 
 fn long(fields: &Fields<'_>) -> Result<Port> {
     let hosts = fields.get("published", |tree| host_ports(tree, tree.canonical()?)).flatten();
+    let target = fields.require("target", |tree| number(tree, tree.canonical()?));
     Ok(Port {
         host_ip: fields.get("host_ip", |tree| host_address(tree, tree.text()?)).flatten(),
         protocol: fields.get("protocol", |tree| protocol(tree, tree.text()?)).unwrap_or_default(),
         host_mode: fields.choice("mode", &[("ingress", false), ("host", true)]).unwrap_or(false),
         name: fields.string("name"),
         app_protocol: fields.string("app_protocol"),
-        ..basic(
-            fields.tree,
-            fields.require("target", |tree| number(tree, tree.canonical()?))?,
-            hosts,
-        )
+        ..basic(fields.tree, target?, hosts)
     })
 }
 
@@ -75,12 +72,8 @@ fn basic(tree: &Tree, target: u16, hosts: Option<RangeInclusive<u16>>) -> Port {
         target,
         published: hosts.as_ref().map(|hosts| *hosts.start()),
         published_end: hosts.filter(|hosts| hosts.len() > 1).map(|hosts| *hosts.end()),
-        host_ip: None,
-        protocol: Protocol::Tcp,
-        host_mode: false,
-        name: None,
-        app_protocol: None,
         location: tree.at.clone(),
+        ..Port::default()
     }
 }
 

@@ -10,7 +10,8 @@ use crate::load::Result;
 use crate::load::syntax::words::{self, Words};
 use crate::load::tree::{Tree, Value};
 use crate::model::{
-    Dependency, HealthTest, Healthcheck, Hook, NamespaceMode, PullPolicy, Restart, Service,
+    Dependency, HealthTest, Healthcheck, Hook, NamespaceMode, PullPolicy, RestartCondition,
+    RestartPolicy, Service,
 };
 
 pub fn parse(name: &str, fields: &Fields<'_>) -> Service {
@@ -158,21 +159,19 @@ fn health_test(tree: &Tree) -> Result<HealthTest> {
     }
 }
 
-fn restart(tree: &Tree) -> Result<Restart> {
-    let text = tree.canonical()?;
-    match text {
-        "no" | "false" | "" => Ok(Restart::No),
-        "always" => Ok(Restart::Always),
-        "unless-stopped" => Ok(Restart::UnlessStopped),
-        "on-failure" | "on-failure:0" => Ok(Restart::OnFailure(None)),
-        _ => match text.strip_prefix("on-failure:").and_then(|retries| retries.parse().ok()) {
-            Some(retries) => Ok(Restart::OnFailure(Some(retries))),
-            None => Err(tree.invalid(
-                "restart policy",
-                "use `no`, `always`, `unless-stopped`, `on-failure` or `on-failure:3`",
-            )),
-        },
-    }
+fn restart(tree: &Tree) -> Result<RestartPolicy> {
+    let (condition, max_attempts) = match tree.canonical()? {
+        "no" | "false" | "" => (RestartCondition::None, None),
+        "always" | "unless-stopped" => (RestartCondition::Any, None),
+        "on-failure" | "on-failure:0" => (RestartCondition::OnFailure, None),
+        text => {
+            let retries = text.strip_prefix("on-failure:").and_then(|count| count.parse().ok());
+            let remedy = "use `no`, `always`, `unless-stopped`, `on-failure` or `on-failure:3`";
+            let invalid = || tree.invalid("restart policy", remedy);
+            (RestartCondition::OnFailure, Some(retries.ok_or_else(invalid)?))
+        }
+    };
+    Ok(RestartPolicy { condition, max_attempts })
 }
 
 fn hooks(fields: &Fields<'_>, key: &'static str) -> Vec<Hook> {
@@ -183,7 +182,7 @@ fn hooks(fields: &Fields<'_>, key: &'static str) -> Vec<Hook> {
             if command.is_empty() {
                 return Err(tree.error("the command is empty", "give one, or remove the hook"));
             }
-            Ok(Hook { command, location: tree.at.clone() })
+            Ok(Hook { value: command, location: tree.at.clone() })
         })
     })
 }

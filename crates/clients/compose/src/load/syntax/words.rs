@@ -1,6 +1,5 @@
 //! Splits a command that is written as one string, as Docker Compose does. No shell runs it.
 
-/// The words of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Words {
     pub words: Vec<String>,
