@@ -7,7 +7,6 @@
 extern crate quorate_cli;
 
 mod commands;
-mod error;
 mod files;
 mod local;
 mod machine;

@@ -1,8 +1,10 @@
 //! Setup that the unit tests share.
 
+use std::path::Path;
 use std::time::Duration;
 
 use quorate_cli::context::{Context, Globals, Hooks};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::local::layout::ClusterOptions;
 
@@ -26,4 +28,17 @@ pub fn wanted(port_base: u16) -> ClusterOptions {
         service_cidr: None,
         rebalance_max_moves: 0,
     }
+}
+
+/// The address of a Docker in `dir` that answers every request with `body`, until the test ends.
+pub fn fake_docker(dir: &Path, body: &str) -> String {
+    let (path, response) = (dir.join("docker.sock"), format!("HTTP/1.0 200 OK\r\n\r\n{body}"));
+    let listener = tokio::net::UnixListener::bind(&path).unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            assert_ne!(stream.read(&mut [0; 256]).await.unwrap(), 0);
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    format!("unix://{}", path.display())
 }

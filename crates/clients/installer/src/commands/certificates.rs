@@ -12,7 +12,6 @@ use quorate_encryption::KEY_FILE;
 use quorate_objects::names::dns1123_subdomain;
 use quorate_objects::net::Ipv4Net;
 
-use crate::error::FlagError;
 use crate::local::pki::{self, Machines};
 use crate::machine::parse_name;
 
@@ -69,17 +68,17 @@ impl Certificates {
     }
 }
 
-fn parse_master(text: &str) -> Result<(String, Vec<String>), FlagError> {
-    let (name, hosts) = text.split_once('=').ok_or_else(|| FlagError::Master(text.to_owned()))?;
+fn parse_master(text: &str) -> Result<(String, Vec<String>), String> {
+    let (name, hosts) =
+        text.split_once('=').ok_or_else(|| format!("{text:?}: expected NAME=HOST"))?;
     Ok((parse_name(name)?, hosts.split(',').map(parse_host).collect::<Result<_, _>>()?))
 }
 
-fn parse_host(host: &str) -> Result<String, FlagError> {
+fn parse_host(host: &str) -> Result<String, String> {
     match host.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_string()),
-        Err(_) => dns1123_subdomain(&host.to_lowercase())
-            .map(|()| host.to_owned())
-            .map_err(|_| FlagError::Host(host.to_owned())),
+        Err(_) if dns1123_subdomain(&host.to_lowercase()).is_ok() => Ok(host.to_owned()),
+        Err(_) => Err(format!("{host:?} is not a hostname or IP address (omit scheme and port)")),
     }
 }
 

@@ -10,6 +10,7 @@ use quorate_cli::local::file;
 use quorate_cli::local::kubeconfig::KUBECONFIG;
 use quorate_client::ClusterFile;
 
+use crate::files::cannot;
 use crate::local::{self, LocalCluster, Member};
 
 /// Arguments of `quorate down`.
@@ -69,9 +70,7 @@ impl Down {
 
     fn dir(&self, context: &Context) -> Result<Option<PathBuf>> {
         if let Some(dir) = self.dir.clone().or_else(|| context.globals.cluster.clone()) {
-            let file = dir.is_file();
-            let folder = dir.parent().unwrap_or(Path::new(".")).to_owned();
-            return Ok(Some(if file { folder } else { dir }));
+            return Ok(Some(local::directory_of(dir)));
         }
         match ClusterFile::current() {
             Ok(file) => Ok(Some(file.folder)),
@@ -141,9 +140,8 @@ fn clean_up_nodes(context: &Context, cluster: &LocalCluster, keep_data: bool) ->
     for node in cluster.spec.nodes.iter().filter(|node| node.hollow == 0) {
         // As in `remove`, files outside the cluster's directory are kept.
         let keep = keep_data || !node.data_dir.starts_with(&cluster.dir);
-        (context.hooks.clean_up_node)(&node.data_dir, keep).map_err(|error| {
-            CliError::local(format!("cannot clean up {}: {error}", node.data_dir.display()))
-        })?;
+        (context.hooks.clean_up_node)(&node.data_dir, keep)
+            .map_err(cannot("clean up", &node.data_dir))?;
     }
     Ok(())
 }
@@ -152,14 +150,11 @@ fn clean_up_nodes(context: &Context, cluster: &LocalCluster, keep_data: bool) ->
 /// the cluster directory if nothing else is in it.
 fn remove(cluster: &LocalCluster, tree: &RemoveTreeHook) -> Result<()> {
     let dir = &cluster.dir;
-    let failed = |path: &Path, e: std::io::Error| {
-        CliError::local(format!("cannot remove {}: {e}", path.display()))
-    };
     let members = members(cluster).map(|member| member.home().to_owned());
     for folder in members.chain([dir.join("pki")]) {
         // A file that was edited by hand must not make us remove anything outside.
         if folder.starts_with(dir) && folder != *dir && folder.exists() {
-            tree(&folder).map_err(|e| failed(&folder, e))?;
+            tree(&folder).map_err(cannot("remove", &folder))?;
         }
     }
     // The cluster file goes last: until then `down` can be repeated.
@@ -171,8 +166,7 @@ fn remove(cluster: &LocalCluster, tree: &RemoveTreeHook) -> Result<()> {
             eprintln!("Kept {}: it contains other files", dir.display());
             Ok(())
         }
-        Err(e) => Err(failed(dir, e)),
-        Ok(()) => Ok(()),
+        removed => removed.map_err(cannot("remove", dir)),
     }
 }
 
@@ -182,23 +176,13 @@ mod tests {
 
     use super::*;
     use crate::local::layout;
+    use crate::testing::wanted;
 
     #[test]
     fn only_what_up_made_is_removed() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("cluster");
-        let wanted = layout::ClusterOptions {
-            masters: 2,
-            nodes: 1,
-            hollow: 0,
-            port_base: 7000,
-            advertise_base: None,
-            insecure: true,
-            docker: String::new(),
-            pod_cidr: None,
-            service_cidr: None,
-            rebalance_max_moves: 0,
-        };
+        let wanted = layout::ClusterOptions { masters: 2, nodes: 1, ..wanted(7000) };
         let mut spec = layout::plan(&dir, &wanted);
         let outside = parent.path().join("outside");
         spec.masters[1].data_dir = outside.join("data");

@@ -19,7 +19,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::commands::purge::{purge_node, vacate};
-use crate::files::remove_file;
+use crate::files::{cannot, remove_file};
 use crate::machine::{
     Directories, Installed, LEFT_MARKER, SETTINGS_FILE, Unit, empty_data_dir, keys, systemd,
 };
@@ -330,9 +330,8 @@ async fn find_member(context: &Context, installed: &Installed) -> Result<(bool, 
 /// to another machine now.
 async fn leave_step(client: &Client, delete: bool) -> Result<Vec<String>> {
     match client.leave(delete).await {
-        Ok(pods) => Ok(pods),
         Err(error) if is_revoked(&error) => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
+        pods => Ok(pods?),
     }
 }
 
@@ -357,8 +356,7 @@ fn remove_config(context: &Context, installed: &Installed, keep_key: bool) -> Re
     for entry in fs::read_dir(&pki).into_iter().flatten() {
         let path = entry?.path();
         if !keys::is_kept(&path, keep_key) {
-            (context.hooks.remove_tree)(&path)
-                .map_err(|e| CliError::local(format!("cannot remove {}: {e}", path.display())))?;
+            (context.hooks.remove_tree)(&path).map_err(cannot("remove", &path))?;
         }
     }
     for path in keys::files(&pki) {

@@ -10,6 +10,7 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::print;
 use serde::Deserialize;
 
+use crate::files::cannot;
 use crate::local::{docker, process};
 use crate::machine::{IDENTITY, LOCK, empty_data_dir};
 
@@ -70,8 +71,7 @@ pub(super) async fn vacate(
 ) -> Result<Purged> {
     process::stop_dns(dir).await?;
     let purged = (context.hooks.purge)(docker::address(docker), cluster_id, volumes).await?;
-    (context.hooks.clean_up_node)(dir, false)
-        .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
+    (context.hooks.clean_up_node)(dir, false).map_err(cannot("empty", dir))?;
     Ok(purged)
 }
 
@@ -88,13 +88,9 @@ fn identity(dir: &Path) -> Result<Identity> {
 fn lock(dir: &Path) -> Result<File> {
     let path = dir.join(LOCK);
     let file = File::options().create(true).truncate(false).write(true).open(&path);
-    let file = file.map_err(|e| CliError::local(format!("cannot open {}: {e}", path.display())))?;
-    file.try_lock().map_err(|_| {
-        CliError::local(format!(
-            "the agent that uses {} is still running: stop it first",
-            dir.display()
-        ))
-    })?;
+    let file = file.map_err(cannot("open", &path))?;
+    let running = format!("the agent that uses {} is still running: stop it first", dir.display());
+    file.try_lock().map_err(|_| CliError::local(running))?;
     Ok(file)
 }
 

@@ -10,7 +10,7 @@ use quorate_cli::local::file;
 use quorate_cli::output::print;
 use quorate_client::{Code, v1};
 
-use crate::commands::init::check_host;
+use crate::commands::doctor::preflight;
 use crate::machine::{
     ADDRESS_CHANGED, ADVERTISE_FLAG, Directories, Installed, Machine, Settings, Unit,
     parse_advertised,
@@ -86,7 +86,7 @@ async fn move_master(context: &Context, installed: &Installed, machine: &Machine
         ));
     };
     if machine.address != installed.machine.address {
-        check_host(context, machine, &[Unit::Master], &[], &[]).await?;
+        preflight(context, machine, &[Unit::Master], &[], &[]).await?;
     }
     machine.certify_address()?;
     let member = machine.member();

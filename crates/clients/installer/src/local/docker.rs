@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use quorate_cli::error::{CliError, Result};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -25,19 +24,8 @@ pub fn address(flag: Option<&str>) -> String {
     }
 }
 
-/// Asks the daemon for a sign of life. Only sockets of this host are asked; for others the
-/// agents find out.
-///
-/// # Errors
-/// When it does not answer; the message ends with `remedy`.
-pub async fn ping(address: &str, remedy: &str) -> Result<()> {
-    match unavailable(address).await {
-        Some(message) => Err(CliError::local(format!("{message}\n  {remedy}"))),
-        None => Ok(()),
-    }
-}
-
-/// Describes the failure if the daemon is on a local socket and does not answer.
+/// Describes the failure if the daemon is on a local socket and does not answer. For other daemons,
+/// the agents find out.
 pub async fn unavailable(address: &str) -> Option<String> {
     let path = address.strip_prefix("unix://")?;
     let why = match timeout(PING_TIMEOUT, get(path, "/_ping")).await {

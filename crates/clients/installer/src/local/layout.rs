@@ -21,7 +21,6 @@ const HOLLOW_PREFIX: &str = "hollow";
 
 /// How long to wait for the kernel to release the ports of a killed process.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay between attempts to bind a port.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How many ranges for pods there are to choose from, in 10.128.0.0/10.
@@ -34,11 +33,8 @@ const POD_RANGE_STRIDE: u16 = 25;
 /// The options that `up` was given for a new cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
-    /// Number of masters.
     pub masters: u16,
-    /// Number of nodes.
     pub nodes: u16,
-    /// Number of hollow nodes.
     pub hollow: u32,
     /// See [`ClusterSpec::port_base`].
     pub port_base: u16,
@@ -46,7 +42,6 @@ pub struct ClusterOptions {
     pub advertise_base: Option<u16>,
     /// Plain HTTP?
     pub insecure: bool,
-    /// Address of the Docker daemon.
     pub docker: String,
     /// Instead of the derived one.
     pub pod_cidr: Option<String>,
@@ -56,7 +51,6 @@ pub struct ClusterOptions {
     pub rebalance_max_moves: u16,
 }
 
-/// Plans a new cluster.
 #[must_use]
 pub fn plan(dir: &Path, wanted: &ClusterOptions) -> ClusterSpec {
     let base = wanted.port_base;
@@ -180,7 +174,6 @@ fn check_free(name: &str, addresses: &[SocketAddr]) -> Result<()> {
     Ok(())
 }
 
-/// Command line of a master.
 pub fn master_args(dir: &Path, spec: &ClusterSpec, master: &MasterSpec) -> Result<Vec<String>> {
     let initial: Vec<String> =
         spec.masters.iter().map(|m| format!("{}={},{}", m.name, m.url, m.peer_url)).collect();
@@ -206,7 +199,6 @@ pub fn master_args(dir: &Path, spec: &ClusterSpec, master: &MasterSpec) -> Resul
     Ok(args)
 }
 
-/// Command line of an agent.
 #[must_use]
 pub fn agent_args(dir: &Path, spec: &ClusterSpec, node: &NodeSpec) -> Vec<String> {
     let urls: Vec<&str> = spec.masters.iter().map(|m| m.url.as_str()).collect();
@@ -227,7 +219,6 @@ pub fn agent_args(dir: &Path, spec: &ClusterSpec, node: &NodeSpec) -> Vec<String
     args
 }
 
-/// Command line of the endpoint.
 pub fn endpoint_args(
     dir: &Path,
     spec: &ClusterSpec,

@@ -60,13 +60,9 @@ fn the_last_free_pod_cidr_is_found() {
 fn command_lines() {
     let spec = plan(Path::new("/c"), &wanted(7000));
     let args = master_args(Path::new("/c"), &spec, &spec.masters[0]).unwrap().join(" ");
-    assert!(
-        args.starts_with("master --name m1 --data-dir /c/m1/data --listen 127.0.0.1:7001"),
-        "{args}"
-    );
-    assert!(
-        args.contains("m1=http://127.0.0.1:7001,http://127.0.0.1:7101;m2=http://127.0.0.1:7002,")
-    );
+    let start = "master --name m1 --data-dir /c/m1/data --listen 127.0.0.1:7001";
+    let initial = "m1=http://127.0.0.1:7001,http://127.0.0.1:7101;m2=http://127.0.0.1:7002,";
+    assert!(args.starts_with(start) && args.contains(initial), "{args}");
     assert!(args.ends_with("--insecure"));
     let args = agent_args(Path::new("/c"), &spec, &spec.nodes[0]).join(" ");
     assert!(args.starts_with("agent --name n1 --masters http://127.0.0.1:7001,http://"), "{args}");
@@ -79,15 +75,8 @@ fn command_lines() {
 fn a_taken_port_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
-    let master = MasterSpec {
-        name: "m1".into(),
-        pid: 0,
-        url: format!("http://{address}"),
-        peer_url: "http://127.0.0.1:0".into(),
-        listen: None,
-        peer_listen: None,
-        data_dir: "/c/m1".into(),
-    };
+    let mut master = plan(Path::new("/c"), &wanted(7000)).masters.remove(0);
+    (master.url, master.peer_url) = (format!("http://{address}"), "http://127.0.0.1:0".into());
     let message = check_ports(&master).unwrap_err().to_string();
     assert!(message.contains(&address.port().to_string()), "{message}");
     assert!(message.contains("--port-base"), "{message}");

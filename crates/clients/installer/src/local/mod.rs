@@ -17,6 +17,8 @@ use quorate_client::ClusterFile;
 use process::Target;
 use spec::ClusterSpec;
 
+use crate::files::cannot;
+
 /// Time between SIGTERM and SIGKILL.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 
@@ -25,11 +27,9 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 pub struct LocalCluster {
     /// The folder, absolute.
     pub dir: PathBuf,
-    /// What it consists of.
     pub spec: ClusterSpec,
 }
 
-/// Which process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// The master with this index.
@@ -43,11 +43,8 @@ pub enum Role {
 /// One process of a cluster as it is now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Which.
     pub role: Role,
-    /// Its name.
     pub name: String,
-    /// Its data.
     pub data_dir: PathBuf,
     /// Process id, when it runs.
     pub pid: Option<u32>,
@@ -60,7 +57,6 @@ impl Member {
         home(&self.data_dir)
     }
 
-    /// Where it logs.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.home().join("log")
@@ -68,7 +64,6 @@ impl Member {
 }
 
 impl LocalCluster {
-    /// Opens a cluster that was made before.
     pub fn open(dir: &Path) -> Result<Self> {
         Ok(Self { dir: dir.to_owned(), spec: ClusterSpec::load(dir)? })
     }
@@ -153,6 +148,11 @@ pub fn default_dir() -> PathBuf {
     ClusterFile::state_home().join("local")
 }
 
+/// The directory of a cluster that is named by that or by its file.
+pub fn directory_of(path: PathBuf) -> PathBuf {
+    if path.is_file() { path.parent().unwrap_or(Path::new(".")).to_owned() } else { path }
+}
+
 /// An absolute path, as the daemons' command lines have it.
 pub fn absolute(dir: &Path) -> Result<PathBuf> {
     // An existing folder may be reached through links: its true name is the one to compare.
@@ -167,7 +167,7 @@ pub fn is_empty(dir: &Path) -> Result<bool> {
         // A lock may be left of a command that refused.
         Ok(entries) => Ok(entries.flatten().all(|entry| entry.file_name() == ".lock")),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(true),
-        Err(e) => Err(CliError::local(format!("cannot read {}: {e}", dir.display()))),
+        Err(e) => Err(cannot("read", dir)(e)),
     }
 }
 

@@ -11,8 +11,9 @@ use quorate_encryption::{KEY_FILE, Keys};
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{CertificateAuthority, Profile, Tls};
 
-use crate::files::create_dir;
+use crate::files::{cannot, create_dir};
 use crate::local::spec::ClusterSpec;
+use crate::machine::certificate_error;
 
 /// The CA's certificate and key files.
 const CA_FILES: [&str; 2] = ["ca.crt", "ca.key"];
@@ -86,9 +87,7 @@ pub fn create_encryption_key(dir: &Path) -> Result<()> {
 pub struct Machines {
     /// Names of masters, each with the hosts in its URLs.
     pub masters: Vec<(String, Vec<String>)>,
-    /// Names of nodes.
     pub nodes: Vec<String>,
-    /// Addresses of services.
     pub services: Ipv4Net,
 }
 
@@ -140,26 +139,22 @@ pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
 /// Copies a file from `dir` to a machine's subdirectory.
 fn copy(dir: &Path, machine: &str, file: &str, mode: u32) -> Result<()> {
     let source = dir.join(file);
-    let content = fs::read(&source)
-        .map_err(|error| CliError::local(format!("cannot read {}: {error}", source.display())))?;
+    let content = fs::read(&source).map_err(cannot("read", &source))?;
     write_atomically(&dir.join(machine).join(file), &content, mode)
 }
 
 /// Makes these certificates, and the authority if there is none.
 fn create(dir: &Path, certificates: &[NamedProfile]) -> Result<()> {
-    let refused = |error| CliError::local(format!("cannot create certificates: {error}"));
-    let present =
-        CertificateAuthority::load(dir).map_err(|error| CliError::local(error.to_string()))?;
-    let authority = match present {
+    let authority = match CertificateAuthority::load(dir)? {
         Some(authority) => authority,
         None => {
-            let new = CertificateAuthority::new().map_err(refused)?;
+            let new = CertificateAuthority::new().map_err(certificate_error)?;
             write_ca(dir, &new)?;
             new
         }
     };
     for (file, profile) in certificates {
-        write(dir, file, &authority.issue(profile).map_err(refused)?)?;
+        write(dir, file, &authority.issue(profile).map_err(certificate_error)?)?;
     }
     Ok(())
 }

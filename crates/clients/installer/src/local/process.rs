@@ -77,7 +77,6 @@ fn owns(args: &[String], data_dir: &Path) -> bool {
 pub struct Target<'a> {
     /// Name for messages.
     pub name: &'a str,
-    /// Process id.
     pub pid: u32,
     /// What its command line must contain.
     pub data_dir: &'a Path,

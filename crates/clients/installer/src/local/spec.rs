@@ -9,7 +9,8 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::local::file::{FILE, write_atomically};
 use serde::{Deserialize, Serialize};
 
-/// A local cluster.
+use crate::files::cannot;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSpec {
     /// Identity of the cluster; data of another one is refused by the daemons.
@@ -24,22 +25,18 @@ pub struct ClusterSpec {
     /// Address of the Docker daemon; empty: the default.
     #[serde(default)]
     pub docker: String,
-    /// Addresses of pods.
     #[serde(default)]
     pub pod_cidr: String,
-    /// Addresses of services.
     #[serde(default)]
     pub service_cidr: String,
     /// Pods that may be moving at the same time to even out nodes; 0: none is ever moved.
     #[serde(default)]
     pub rebalance_max_moves: u16,
-    /// The masters.
     pub masters: Vec<MasterSpec>,
     /// Masters that the cluster has removed: nobody starts them again, but `down` removes what they
     /// have left.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<MasterSpec>,
-    /// The nodes.
     pub nodes: Vec<NodeSpec>,
     /// For clients that know one server only; clusters of older versions have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,11 +107,9 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl ClusterSpec {
-    /// Reads the file of a cluster's folder.
     pub fn load(dir: &Path) -> Result<Self> {
         let path = dir.join(FILE);
-        let text = fs::read_to_string(&path)
-            .map_err(|e| CliError::local(format!("cannot read {}: {e}", path.display())))?;
+        let text = fs::read_to_string(&path).map_err(cannot("read", &path))?;
         serde_json::from_str(&text).map_err(|e| {
             let path = path.display();
             CliError::local(format!("{path} is not a cluster file written by `quorate up`: {e}"))

@@ -103,7 +103,6 @@ impl Machine {
     }
 }
 
-/// Converts a certificate or key error.
 pub fn certificate_error(error: CertificateError) -> CliError {
     CliError::local(format!("cannot create certificates: {error}"))
 }

@@ -10,7 +10,7 @@ use quorate_cli::local::file::write_atomically;
 use serde::Deserialize;
 
 use super::{Machine, SETTINGS_FILE, Unit};
-use crate::files::{create_dir, remove_file};
+use crate::files::{cannot, create_dir, remove_file};
 use crate::local::process;
 
 /// Says whose a data directory is.
@@ -35,11 +35,9 @@ pub const ADDRESS_CHANGED: &str = "address-changed";
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Identity {
-    /// The cluster that the data belongs to.
     pub cluster_id: String,
     /// The master's name.
     pub name: String,
-    /// The master's member ID.
     pub member_id: u64,
     /// The cluster version of the master's data.
     pub version: u32,
@@ -48,7 +46,6 @@ pub struct Identity {
 }
 
 impl Machine {
-    /// A unit's data directory.
     #[must_use]
     pub fn data_dir(&self, unit: Unit) -> PathBuf {
         self.data.join(unit.daemon())
@@ -153,7 +150,7 @@ pub fn empty_data_dir(context: &Context, dir: &Path) -> Result<()> {
         Ok(())
     };
     if dir.exists() {
-        empty().map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
+        empty().map_err(cannot("empty", dir))?;
     }
     remove_file(&dir.join(IDENTITY))
 }

@@ -83,13 +83,11 @@ impl Installed {
         Ok(Some(Self { machine, settings, units: units.into_iter().flatten().collect() }))
     }
 
-    /// Whether this unit runs on it.
     #[must_use]
     pub fn has(&self, unit: Unit) -> bool {
         self.units.contains(&unit)
     }
 
-    /// The ID of its cluster.
     #[must_use]
     pub fn cluster_id(&self) -> String {
         self.settings.get("CLUSTER")

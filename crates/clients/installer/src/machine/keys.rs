@@ -8,7 +8,7 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::local::file::write_atomically;
 use quorate_encryption::{EncryptionError, KEY_FILE, Keys};
 
-use crate::files::create_dir;
+use crate::files::{cannot, create_dir};
 
 /// Makes `keys` the content of the key file in `pki`; `None` leaves no key file. A file with other
 /// keys is kept under another name.
@@ -24,8 +24,7 @@ pub async fn install(pki: &Path, keys: Option<&Keys>) -> Result<()> {
     }
     if let Some(id) = present.iter().find(|id| !wanted.contains(id)) {
         let old = pki.join(format!("{KEY_FILE}.{id}"));
-        fs::rename(&path, &old)
-            .map_err(|e| CliError::local(format!("cannot rename {}: {e}", path.display())))?;
+        fs::rename(&path, &old).map_err(cannot("rename", &path))?;
         eprintln!("The earlier encryption key is now in {}: old backups need it.", old.display());
     }
     let Some(keys) = keys else { return Ok(()) };
@@ -44,14 +43,12 @@ pub fn is_kept(path: &Path, keep_current: bool) -> bool {
     is_key_file(path) && (keep_current || !path.ends_with(KEY_FILE))
 }
 
-/// The key files in `pki`.
 #[must_use]
 pub fn files(pki: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(pki).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.filter(|path| is_key_file(path)).collect()
 }
 
-/// Converts an error about encryption keys.
 pub fn key_error(error: EncryptionError) -> CliError {
     CliError::local(error.to_string())
 }

@@ -27,7 +27,6 @@ use quorate_objects::node::ZONE;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::error::FlagError;
 use crate::files::remove_file;
 pub use certificates::certificate_error;
 pub use data::{
@@ -122,37 +121,36 @@ impl MachineArgs {
     }
 }
 
-fn parse_zone(text: &str) -> Result<String, FlagError> {
+fn parse_zone(text: &str) -> Result<String, &'static str> {
     if text.is_empty() || label_value(text).is_err() {
-        return Err(FlagError::Zone);
+        return Err("must be 1 to 63 letters, digits, '-', '_' or '.', alphanumeric at both ends");
     }
     Ok(text.to_owned())
 }
 
 /// Parses an address that other machines can connect to.
-pub fn parse_advertised(text: &str) -> Result<Ipv4Addr, FlagError> {
+pub fn parse_advertised(text: &str) -> Result<Ipv4Addr, &'static str> {
     match text.parse::<Ipv4Addr>() {
-        Ok(ip) if ip.is_loopback() => Err(FlagError::Loopback),
+        Ok(ip) if ip.is_loopback() => Err("other machines cannot reach a loopback address"),
         Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() && !ip.is_broadcast() => Ok(ip),
-        _ => Err(FlagError::NotUnicast),
+        _ => Err("must be the IPv4 address of one host"),
     }
 }
 
 /// A name that masters and nodes may have; it also names a directory.
-pub fn parse_name(text: &str) -> Result<String, FlagError> {
-    dns1123_subdomain(text).map(|()| text.to_owned()).map_err(FlagError::Name)
+pub fn parse_name(text: &str) -> Result<String, String> {
+    dns1123_subdomain(text).map(|()| text.to_owned())
 }
 
-fn parse_host(text: &str) -> Result<String, FlagError> {
+fn parse_host(text: &str) -> Result<String, &'static str> {
     let host = text.to_ascii_lowercase();
     let name = host.strip_prefix("*.").unwrap_or(&host);
     if host.parse::<IpAddr>().is_ok() || dns1123_subdomain(name).is_ok() {
         return Ok(host);
     }
-    Err(FlagError::TlsSan)
+    Err("must be a DNS name or an IP address, without a scheme or a port")
 }
 
-/// This machine.
 #[derive(Clone, Debug)]
 pub struct Machine {
     /// Name of its master and its node.
@@ -179,25 +177,19 @@ impl Machine {
     /// The machine that the flags describe. Without `--name` or `--advertise-address` it keeps
     /// those that it has in its cluster.
     pub fn new(args: MachineArgs, installed: Option<&Installed>) -> Result<Self> {
-        let (agent_options, member_options) = (args.agent_options(), args.member_options());
-        let earlier = installed.and_then(|found| found.machine.nat_address);
-        let nat_address = args.advertise_address.or(earlier).filter(|ip| *ip != args.address);
-        let MachineArgs { address, name, tls_san, no_start, config_dir, data_dir, .. } = args;
-        let name = match name.or_else(|| installed.map(|found| found.machine.name.clone())) {
-            Some(name) => name,
-            None => host_name()?,
-        };
-        let (tls_sans, config, data) = (tls_san, config_dir, data_dir);
+        let earlier = installed.map(|found| &found.machine);
+        let advertised = args.advertise_address.or(earlier.and_then(|old| old.nat_address));
+        let name = args.name.clone().or(earlier.map(|old| old.name.clone()));
         Ok(Self {
-            name,
-            address,
-            nat_address,
-            agent_options,
-            member_options,
-            tls_sans,
-            config,
-            data,
-            start: !no_start,
+            name: name.map_or_else(host_name, Ok)?,
+            address: args.address,
+            nat_address: advertised.filter(|ip| *ip != args.address),
+            agent_options: args.agent_options(),
+            member_options: args.member_options(),
+            tls_sans: args.tls_san,
+            config: args.config_dir,
+            data: args.data_dir,
+            start: !args.no_start,
         })
     }
 
@@ -212,7 +204,6 @@ impl Machine {
         if self.start { systemd::check() } else { Ok(()) }
     }
 
-    /// Whether its master joins as a standby.
     #[must_use]
     pub fn is_standby(&self) -> bool {
         self.member_options.iter().any(|option| option == STANDBY_FLAG)

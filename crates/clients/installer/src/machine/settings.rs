@@ -78,7 +78,6 @@ impl Settings {
         self.variables().remove(name).unwrap_or_default()
     }
 
-    /// Sets a variable.
     pub fn set(&mut self, name: &str, value: &str) {
         let escape = |text: String, special: char| text.replace(special, &format!("\\{special}"));
         let new = format!("{name}=\"{}\"", ESCAPED.into_iter().fold(value.to_owned(), escape));

@@ -44,9 +44,7 @@ const SHUTDOWN_UNIT_TEXT: &str = include_str!("../../../../../deploy/quorate-shu
 /// What runs on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// `quorate master`
     Master,
-    /// `quorate agent`
     Agent,
 }
 

@@ -30,11 +30,8 @@ pub fn check(dir: &Path, now: i64) -> Vec<Finding> {
             findings.push(certificate(path, &name, &bundle, now));
         } else if name.ends_with(".key") && is_world_accessible(path) {
             let message = format!("every user of this machine can access {name}");
-            findings.push(Finding::warning(
-                CHECK,
-                message,
-                format!("chmod 600 {}", path.display()),
-            ));
+            let remedy = format!("chmod 600 {}", path.display());
+            findings.push(Finding::warning(CHECK, message, remedy));
         }
     }
     findings

@@ -5,7 +5,6 @@ use quorate_health::control_plane::codes::NO_TOLERANCE;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The outcome of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
@@ -87,7 +86,6 @@ impl Finding {
     }
 }
 
-/// Whether no check has failed.
 pub fn passed(findings: &[Finding]) -> bool {
     findings.iter().all(|finding| finding.level != Level::Failure)
 }

@@ -29,7 +29,7 @@ use quorate_objects::net::Ipv4Net;
 use quorate_objects::time;
 
 use crate::local::docker;
-use crate::machine::{CONFIG_DIR, DATA_DIR, Installed, Settings, Unit};
+use crate::machine::{CONFIG_DIR, DATA_DIR, Installed, Machine, Settings, Unit};
 use finding::{Finding, Level};
 pub(crate) use pod_network::check_wireguard;
 
@@ -67,29 +67,44 @@ enum Format {
 
 /// What is about to be installed on this machine.
 #[derive(Clone, Debug)]
-pub(crate) struct Preflight {
+struct Preflight {
     /// The address that this machine listens on.
-    pub address: Ipv4Addr,
+    address: Ipv4Addr,
     /// Whether a master will start here, so that its ports must be free.
-    pub master: bool,
+    master: bool,
     /// Whether an agent will run here.
-    pub agent: bool,
+    agent: bool,
     /// Whether systemd will start them now.
-    pub starts: bool,
+    starts: bool,
     /// The directory for their data, which need not exist.
-    pub data_dir: PathBuf,
+    data_dir: PathBuf,
     /// The pod and Service CIDRs, if known.
-    pub cidrs: Vec<Ipv4Net>,
+    cidrs: Vec<Ipv4Net>,
     /// Client URLs of the masters to join.
-    pub masters: Vec<String>,
+    masters: Vec<String>,
 }
 
-/// Checks this machine before `init` or `join` changes anything, and prints warnings to standard
-/// error.
+/// Checks that `units` can start on this machine, before anything is changed, and prints warnings.
+/// `masters` are the client URLs of the cluster that it joins.
 ///
 /// # Errors
 /// When the installation cannot work: a master cannot listen, or Docker is needed now and is down.
-pub(crate) async fn preflight(context: &Context, plan: &Preflight) -> Result<()> {
+pub(crate) async fn preflight(
+    context: &Context,
+    machine: &Machine,
+    units: &[Unit],
+    cidrs: &[Ipv4Net],
+    masters: &[String],
+) -> Result<()> {
+    let plan = &Preflight {
+        address: machine.address,
+        master: units.contains(&Unit::Master),
+        agent: units.contains(&Unit::Agent),
+        starts: machine.start,
+        data_dir: machine.data.clone(),
+        cidrs: cidrs.to_vec(),
+        masters: masters.to_vec(),
+    };
     let mut failures = Vec::new();
     for finding in Box::pin(check_new_machine(context, plan)).await {
         match finding.level {

@@ -1,6 +1,5 @@
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
 use super::*;
+use crate::testing::fake_docker;
 
 #[test]
 fn a_module_is_missing_only_if_the_index_lacks_it() {
@@ -34,16 +33,7 @@ async fn docker_from_the_snap_is_refused() {
         [("/var/lib/docker", Level::Ok), ("/var/snap/docker/common/var-lib-docker", Level::Failure)]
     {
         let dir = tempfile::tempdir().unwrap();
-        let socket = dir.path().join("docker.sock");
-        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
-        let response = format!("HTTP/1.0 200 OK\r\n\r\n{{\"DockerRootDir\": \"{root_dir}\"}}");
-        let daemon = tokio::spawn(async move {
-            while let Ok((mut stream, _)) = listener.accept().await {
-                assert_ne!(stream.read(&mut [0; 256]).await.unwrap(), 0);
-                stream.write_all(response.as_bytes()).await.unwrap();
-            }
-        });
-        assert_eq!(docker(&format!("unix://{}", socket.display()), true).await.level, level);
-        daemon.abort();
+        let address = fake_docker(dir.path(), &format!(r#"{{"DockerRootDir": "{root_dir}"}}"#));
+        assert_eq!(docker(&address, true).await.level, level);
     }
 }

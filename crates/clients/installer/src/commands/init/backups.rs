@@ -8,6 +8,7 @@ use quorate_cli::context::{Context, SnapshotSummary};
 use quorate_cli::error::{CliError, Result};
 use tempfile::TempDir;
 
+use crate::files::cannot;
 use crate::machine::{Machine, REHEARSAL_MARKER, RESTORE_VOLUMES_MARKER};
 
 const SCHEME: &str = "s3://";
@@ -85,9 +86,8 @@ impl BackupArgs {
         };
         // The data's disk, because /tmp may be too small. A dry run must not create its directory.
         let parent = machine.data.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
-        let directory = TempDir::with_prefix_in("quorate-download-", parent).map_err(|error| {
-            CliError::local(format!("cannot download to {}: {error}", parent.display()))
-        })?;
+        let directory = TempDir::with_prefix_in("quorate-download-", parent)
+            .map_err(cannot("download to", parent))?;
         let path = directory.path().join("backup.snapshot");
         let variables = machine.s3_variables()?;
         let done = (context.hooks.download_backup)(url.to_owned(), path.clone(), variables).await;

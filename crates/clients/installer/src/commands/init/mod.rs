@@ -21,9 +21,8 @@ use quorate_objects::net::Ipv4Net;
 use quorate_pki::{NODE_LIFETIME, Profile};
 
 use self::backups::BackupArgs;
-use crate::commands::doctor::{Preflight, check_wireguard, preflight};
+use crate::commands::doctor::{check_wireguard, preflight};
 use crate::commands::network_setup;
-use crate::error::FlagError;
 use crate::machine::keys::{self, key_error};
 use crate::machine::{
     FOUNDING_PERMIT, KEY_COMMAND, Machine, MachineArgs, RESTORED_MARKER, SETTINGS_FILE, Settings,
@@ -75,16 +74,16 @@ pub struct Init {
     dry_run: bool,
 }
 
-fn parse_lifetime(text: &str) -> Result<Duration, FlagError> {
-    match duration::parse(text).map_err(FlagError::Duration)? {
-        lifetime if lifetime < MIN_LIFETIME => Err(FlagError::TooShort(MIN_LIFETIME)),
+fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    match duration::parse(text)? {
+        lifetime if lifetime < MIN_LIFETIME => Err(format!("must be at least {MIN_LIFETIME:?}")),
         lifetime => Ok(lifetime),
     }
 }
 
-fn parse_command(text: &str) -> Result<String, FlagError> {
+fn parse_command(text: &str) -> Result<String, &'static str> {
     if text.trim().is_empty() || text.contains(['\n', '\r']) {
-        return Err(FlagError::NotOneLine);
+        return Err("must be one line; put a longer command into a script");
     }
     Ok(text.to_owned())
 }
@@ -92,27 +91,6 @@ fn parse_command(text: &str) -> Result<String, FlagError> {
 /// What a machine with a master runs.
 pub fn units(no_agent: bool) -> &'static [Unit] {
     if no_agent { &[Unit::Master] } else { &[Unit::Master, Unit::Agent] }
-}
-
-/// Checks that `units` can start on this machine. `masters` are the client URLs of the cluster that
-/// it joins.
-pub(super) async fn check_host(
-    context: &Context,
-    machine: &Machine,
-    units: &[Unit],
-    cidrs: &[Ipv4Net],
-    masters: &[String],
-) -> Result<()> {
-    let plan = Preflight {
-        address: machine.address,
-        master: units.contains(&Unit::Master),
-        agent: units.contains(&Unit::Agent),
-        starts: machine.start,
-        data_dir: machine.data.clone(),
-        cidrs: cidrs.to_vec(),
-        masters: masters.to_vec(),
-    };
-    Box::pin(preflight(context, &plan)).await
 }
 
 impl Init {
@@ -140,7 +118,7 @@ impl Init {
         if repeated && !self.dry_run {
             machine.ensure_stopped(&[Unit::Agent, Unit::Master])?;
         }
-        check_host(context, &machine, units, &[self.pod_cidr, self.service_cidr], &[]).await?;
+        preflight(context, &machine, units, &[self.pod_cidr, self.service_cidr], &[]).await?;
         if self.dry_run {
             self.restore(context, &machine, file, &cluster_id, &keys).await?;
             print::line("dry run: nothing was changed")?;

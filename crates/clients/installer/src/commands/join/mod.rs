@@ -17,7 +17,8 @@ use quorate_encryption::Keys;
 use quorate_objects::api_address;
 use quorate_pki::{CertificateAuthority, Tls};
 
-use crate::commands::init::{self, check_host};
+use crate::commands::doctor::preflight;
+use crate::commands::init;
 use crate::commands::network_setup::report_first_check;
 use crate::machine::api_address::warn_if_unservable;
 use crate::machine::keys::{self, key_error};
@@ -102,7 +103,7 @@ struct Joiner<'a> {
 impl Joiner<'_> {
     async fn join_node(&self) -> Result<()> {
         let (machine, units) = (&self.machine, [Unit::Agent]);
-        check_host(self.context, machine, &units, &[], &self.token.masters).await?;
+        preflight(self.context, machine, &units, &[], &self.token.masters).await?;
         self.inspect().await?;
         let (tls, joined) = self.new_certificate(&machine.name, None).await?;
         if machine.has_unfinished_init()? {
@@ -118,7 +119,7 @@ impl Joiner<'_> {
 
     async fn join_master(&self, no_agent: bool) -> Result<()> {
         let (machine, units) = (&self.machine, init::units(no_agent));
-        check_host(self.context, machine, units, &[], &self.token.masters).await?;
+        preflight(self.context, machine, units, &[], &self.token.masters).await?;
         self.check_master_data(&self.inspect().await?.cluster_id)?;
         // First, so that no member is added if the node's name is taken.
         let node = match no_agent {

@@ -8,7 +8,7 @@ use quorate_client::v1::join_request::Machine as JoinRole;
 use quorate_pki::{Tls, issuer_in};
 
 use super::{Joiner, set_key_command};
-use crate::commands::init::check_host;
+use crate::commands::doctor::preflight;
 use crate::machine::{Installed, LEFT_MARKER, STANDBY_FLAG, Unit, certificate_error};
 
 impl Joiner<'_> {
@@ -159,7 +159,7 @@ impl Joiner<'_> {
         }
         self.check_master_data(cluster_id)?;
         self.machine.ensure_stopped(&[Unit::Master])?;
-        check_host(self.context, &self.machine, &[Unit::Master], &[], &self.token.masters).await
+        preflight(self.context, &self.machine, &[Unit::Master], &[], &self.token.masters).await
     }
 
     /// Whether the node and the masters accept each other's certificates.

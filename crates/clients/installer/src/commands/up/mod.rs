@@ -23,9 +23,6 @@ use ready::Started;
 
 const LOG_LINES: usize = 12;
 
-const NO_DOCKER_REMEDY: &str =
-    "start Docker, pass another socket with --docker, or start only masters with --nodes 0";
-
 /// Arguments of `quorate up`.
 #[derive(Args, Debug)]
 pub struct Up {
@@ -72,8 +69,8 @@ pub struct Up {
 
 impl Up {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let dir = self.dir(context);
-        let dir = local::absolute(&dir)?;
+        let named = context.globals.cluster.clone().map(local::directory_of);
+        let dir = local::absolute(&self.dir.clone().or(named).unwrap_or_else(local::default_dir))?;
         let known = dir.join(file::FILE).exists();
         if !known && !local::is_empty(&dir)? {
             return Err(CliError::local(format!(
@@ -117,17 +114,6 @@ impl Up {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn dir(&self, context: &Context) -> PathBuf {
-        let named = context.globals.cluster.as_ref().map(|path| {
-            if path.is_file() {
-                path.parent().unwrap_or(Path::new(".")).to_owned()
-            } else {
-                path.clone()
-            }
-        });
-        self.dir.clone().or(named).unwrap_or_else(local::default_dir)
-    }
-
     /// The cluster of the folder, or a new one with its files written. Everything that can be
     /// known to fail fails here, before anything is started.
     async fn plan(&self, dir: &Path, known: bool, subnets: &SubnetsHook) -> Result<LocalCluster> {
@@ -135,8 +121,7 @@ impl Up {
             let cluster = LocalCluster::open(dir)?;
             self.check_flags_match(&cluster)?;
             if cluster.spec.nodes.iter().any(|node| node.hollow == 0) {
-                docker::ping(&docker::address(Some(&cluster.spec.docker)), NO_DOCKER_REMEDY)
-                    .await?;
+                check_docker(&docker::address(Some(&cluster.spec.docker))).await?;
             }
             for member in cluster.members().iter().filter(|member| member.pid.is_none()) {
                 match (member.role, &cluster.spec.endpoint) {
@@ -165,7 +150,7 @@ impl Up {
             text.as_deref().map(|text| range(flag, text)).transpose()?;
         }
         if wanted.nodes > 0 {
-            docker::ping(&wanted.docker, NO_DOCKER_REMEDY).await?;
+            check_docker(&wanted.docker).await?;
             let taken = subnets(wanted.docker.clone()).await?;
             wanted.pod_cidr = Some(self.pod_range(wanted.port_base, &taken)?);
         }
@@ -215,9 +200,8 @@ impl Up {
         match wrong.iter().find(|(_, differs)| *differs) {
             None => Ok(()),
             Some((flag, _)) => Err(CliError::local(format!(
-                "{} already contains a cluster whose configuration conflicts with {flag}: omit \
-                 the flag, remove the cluster with `quorate down --dir {}`, or use another --dir",
-                cluster.dir.display(),
+                "{0} already contains a cluster whose configuration conflicts with {flag}: omit \
+                 the flag, remove the cluster with `quorate down --dir {0}`, or use another --dir",
                 cluster.dir.display()
             ))),
         }
@@ -307,6 +291,13 @@ impl Up {
         // It holds the administrator's certificate, which may be new.
         kubeconfig::write(&cluster.dir)
     }
+}
+
+async fn check_docker(address: &str) -> Result<()> {
+    let Some(message) = docker::unavailable(address).await else { return Ok(()) };
+    let remedy =
+        "start Docker, pass another socket with --docker, or start only masters with --nodes 0";
+    Err(CliError::local(format!("{message}\n  {remedy}")))
 }
 
 fn next_steps(cluster: &LocalCluster) {

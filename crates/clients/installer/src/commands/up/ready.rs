@@ -87,7 +87,7 @@ pub async fn wait(
         let Some(missing) = missing else { return Ok(()) };
         progress.waiting(&missing.what);
         if Instant::now() >= deadline {
-            started.culprit = missing.role;
+            started.culprit = Some(missing.role);
             return Err(CliError::local(format!(
                 "not ready after {limit:?}: {} (wait longer with --wait)",
                 missing.what
@@ -101,16 +101,14 @@ pub async fn wait(
 fn proxy_blocker(cluster: &LocalCluster, started: &Started) -> Option<Blocker> {
     let endpoint = cluster.spec.endpoint.as_ref().filter(|_| started.contains(Role::Endpoint))?;
     let listens = kubeconfig::failover_socket(&endpoint.url).is_ok_and(kubeconfig::is_listening);
-    (!listens).then(|| Blocker {
-        what: "waiting for the failover proxy".into(),
-        role: Some(Role::Endpoint),
-    })
+    (!listens)
+        .then(|| Blocker { what: "waiting for the failover proxy".into(), role: Role::Endpoint })
 }
 
 /// What the cluster is still waiting for, and the process responsible.
 struct Blocker {
     what: String,
-    role: Option<Role>,
+    role: Role,
 }
 
 #[derive(Default)]
@@ -140,13 +138,12 @@ impl Readiness {
         if let Some((i, _)) = answers.find(|(i, (_, status))| status.is_err() && ours(*i)) {
             let role = Role::Master(i);
             let what = format!("waiting for {}", name(cluster, role));
-            return Some(Blocker { what, role: Some(role) });
+            return Some(Blocker { what, role });
         }
         let answers = || statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
         let leads = |s: &&StatusResponse| s.role == "leader" && s.leader_work_running;
         let Some(leader) = answers().find(leads) else {
-            let role = Some(Role::Master(0));
-            return Some(Blocker { what: "waiting for a leader".into(), role });
+            return Some(Blocker { what: "waiting for a leader".into(), role: Role::Master(0) });
         };
         if self.leader.as_ref() != Some(&leader.name) {
             progress.step(&format!("{} is the leader in term {}", leader.name, leader.term));
@@ -165,9 +162,8 @@ impl Readiness {
             return None;
         }
         let waiting = |i: usize, why: String| {
-            let role = Role::Node(i);
             let what = format!("waiting for node {}: {why}", cluster.spec.nodes[i].name);
-            Some(Blocker { what, role: Some(role) })
+            Some(Blocker { what, role: Role::Node(i) })
         };
         let found = match list_all(client, &kinds::NODE, ListOptions::default()).await {
             Ok((_, found)) => found,

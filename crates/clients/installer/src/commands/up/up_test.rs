@@ -1,6 +1,7 @@
 use clap::Parser;
 
 use super::*;
+use crate::testing::fake_docker;
 
 #[derive(Parser)]
 struct Line {
@@ -76,25 +77,10 @@ async fn wrong_networks_are_refused() {
     assert!(message.contains("--pod-cidr"), "{message}");
 }
 
-/// A socket that answers a ping as Docker does, for as long as the task lives.
-fn fake_docker(dir: &Path) -> String {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let path = dir.join("docker.sock");
-    let listener = tokio::net::UnixListener::bind(&path).unwrap();
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let mut request = [0; 256];
-            let _ = stream.read(&mut request).await;
-            let _ = stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nOK").await;
-        }
-    });
-    format!("unix://{}", path.display())
-}
-
 #[tokio::test]
 async fn pods_get_addresses_that_no_network_has() {
     let (socket, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let docker = fake_docker(socket.path());
+    let docker = fake_docker(socket.path(), "OK");
     let line = format!("up --docker {docker} --insecure --port-base {}", free_base());
     let usual = layout::free_pod_range(up(&line).port_base.unwrap(), &[]).unwrap();
     // What a cluster left that was not stopped, and a network of somebody else.
