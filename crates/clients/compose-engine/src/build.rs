@@ -17,7 +17,6 @@ use tokio::time::timeout;
 use super::docker::{LocalImage, SOURCE_KEY, docker};
 use super::project::{ProjectArgs, Variable};
 use crate::deployed::image_of;
-use crate::error::BuildError;
 use crate::platform;
 use crate::source::{Recipe, Source};
 
@@ -250,7 +249,8 @@ fn replace_flag(build: &mut Build, flag: &str, value: &str) {
     build.arguments.insert(1, format!("{flag}{value}"));
 }
 
-async fn run(build: &Build) -> Result<(), BuildError> {
+async fn run(build: &Build) -> Result<(), String> {
+    let (directory, image) = (build.directory.display(), &build.image);
     let mut child = Command::new("docker")
         .args(&build.arguments)
         .current_dir(&build.directory)
@@ -259,10 +259,11 @@ async fn run(build: &Build) -> Result<(), BuildError> {
         .stdout(io::stderr())
         .kill_on_drop(true)
         .spawn()
-        .map_err(|error| BuildError::Spawn {
-            directory: build.directory.clone(),
-            image: build.image.clone(),
-            source: error,
+        .map_err(|error| {
+            format!(
+                "cannot run `docker` in {directory}: {error}; install Docker, or use --no-build \
+                 once {image} is in the cluster or in a registry"
+            )
         })?;
     let finished = async {
         if let (Some(text), Some(mut stdin)) = (&build.stdin, child.stdin.take()) {
@@ -273,8 +274,8 @@ async fn run(build: &Build) -> Result<(), BuildError> {
     };
     match timeout(BUILD_TIMEOUT, finished).await {
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(BuildError::Failed(status)),
-        Ok(Err(error)) => Err(BuildError::Wait(error)),
-        Err(_) => Err(BuildError::Timeout),
+        Ok(Ok(status)) => Err(format!("`docker build` failed ({status}); see its output above")),
+        Ok(Err(error)) => Err(format!("cannot wait for `docker build`: {error}")),
+        Err(_) => Err("`docker build` did not finish within two hours".to_owned()),
     }
 }

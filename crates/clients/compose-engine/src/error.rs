@@ -2,26 +2,9 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitStatus;
 use std::sync::Arc;
 
 use quorate_cli::error::CliError;
-
-/// Why an image was not built.
-#[derive(Debug, thiserror::Error)]
-pub enum BuildError {
-    #[error(
-        "cannot run `docker` in {directory}: {source}; install Docker, or use --no-build once {image} is in \
-         the cluster or in a registry"
-    )]
-    Spawn { directory: PathBuf, image: String, source: io::Error },
-    #[error("`docker build` failed ({0}); see its output above")]
-    Failed(ExitStatus),
-    #[error("cannot wait for `docker build`: {0}")]
-    Wait(#[source] io::Error),
-    #[error("`docker build` did not finish within two hours")]
-    Timeout,
-}
 
 /// Why an image's source has no digest.
 #[derive(Debug, thiserror::Error)]
@@ -52,9 +35,7 @@ pub enum ProbeError {
     #[error("node {0} is unreachable")]
     NodeLost(String),
     #[error("{0}")]
-    Ended(String),
-    #[error("{0}")]
-    Waiting(String),
+    Other(String),
 }
 
 impl From<CliError> for ProbeError {

@@ -35,12 +35,6 @@ pub fn is_loopback(node: &Object) -> bool {
     addresses(node).any(|address| address.is_loopback())
 }
 
-/// Whether the cluster is on one machine, and nobody has given its nodes roles.
-pub fn is_single_machine(nodes: &[Object]) -> bool {
-    let has_role = |node: &Object| label(&node.value, CONTROL_PLANE_LABEL).is_some();
-    !nodes.is_empty() && nodes.iter().all(|node| is_loopback(node) && !has_role(node))
-}
-
 /// A list of names for a message.
 pub fn enumerate<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let mut names: Vec<&str> = names.into_iter().collect();

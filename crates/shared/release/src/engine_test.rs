@@ -141,14 +141,10 @@ fn recreating_happens_once_even_if_every_round_is_repeated() {
 #[test]
 fn a_missing_file_or_a_foreign_object_stops_it_before_any_write() {
     let cluster = Memory::with(FIRST);
-    let report = cluster.submit(spec(&second("b"))).ends(Outcome::Undone);
-    assert!(report.contains("service web needs the ConfigMap"), "{report}");
-    assert_eq!(cluster.world().writes, 0);
+    cluster.submit(spec(&second("b"))).is_refused("service web needs the ConfigMap");
     let foreign = json!({"kind": "Service", "metadata": {"name": "panel"}});
     cluster.world().objects.push(foreign);
-    let report = cluster.begin(&second("b")).ends(Outcome::Undone);
-    assert!(report.contains("service/panel exists and is not part of project app"), "{report}");
-    assert_eq!(cluster.world().writes, 0);
+    cluster.begin(&second("b")).is_refused("service/panel exists and is not part of project app");
 }
 
 #[test]
@@ -167,10 +163,7 @@ fn a_queued_release_meets_the_data_as_it_is_at_its_turn() {
     let file = "services: {db: {image: a, volumes: ['/one/d:/d', 'v:/v']}}\nvolumes: {v: {}}";
     let cluster = Memory::with(file);
     let refuses = |yaml: &str, why: &str| {
-        let mut run = cluster.submit(Spec { remove_orphans: false, ..spec(yaml) });
-        while run.round() {}
-        assert!(run.progress.report().contains(why), "{}", run.progress.report());
-        assert_eq!(cluster.world().writes, 0);
+        cluster.submit(Spec { remove_orphans: false, ..spec(yaml) }).is_refused(why);
     };
     refuses(&file.replace("/one", "/two"), "another data directory");
     refuses(&file.replace("db", "pg"), "db has started on the data of pg");
@@ -195,11 +188,7 @@ fn a_queued_release_neither_recreates_a_claim_nor_overtakes_its_restore() {
     crate::expect_claims(&mut queued, &[&claim]);
     cluster.submit(queued.clone()).ends(Outcome::Succeeded);
     assert_eq!(cluster.world().writes, 0);
-    let refuses = |why: &str| {
-        let report = cluster.submit(queued.clone()).ends(Outcome::Undone);
-        assert!(report.contains(why), "{report}");
-        assert_eq!(cluster.world().writes, 0);
-    };
+    let refuses = |why: &str| cluster.submit(queued.clone()).is_refused(why);
     cluster.world().get(VOLUME, "app-data").unwrap()["metadata"]["annotations"][RESTORE] =
         json!("{}");
     refuses("a restore of the PVC app-data has begun");

@@ -32,7 +32,6 @@ pub enum LineKind {
     Object,
 }
 
-/// A line of a release's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
     pub kind: LineKind,

@@ -316,6 +316,14 @@ impl Run<'_> {
         self.progress = stored;
     }
 
+    /// Asserts that it fails for this reason before any write.
+    #[track_caller]
+    pub fn is_refused(&mut self, why: &str) {
+        let report = self.ends(Outcome::Undone);
+        assert!(report.contains(why), "{report}");
+        assert_eq!(self.cluster.world().writes, 0);
+    }
+
     /// Returns the report.
     #[track_caller]
     pub fn ends(&mut self, expected: Outcome) -> String {

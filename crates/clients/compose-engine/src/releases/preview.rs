@@ -60,19 +60,19 @@ pub fn print_objects(differences: &[Difference]) -> Result<()> {
 }
 
 pub fn summary(differences: &[Difference]) -> String {
-    let mut rows = vec![["OBJECT", "CHANGE", "FIELDS"].map(str::to_owned).to_vec()];
-    for one in
-        differences.iter().filter(|one| one.restarts || !matches!(one.change, Change::Unchanged))
-    {
-        rows.push(vec![one.reference.clone(), one.change.to_string(), one.fields.join(", ")]);
-    }
-    if rows.len() == 1 {
+    let changed = differences.iter().filter(|one| one.restarts || one.change != Change::Unchanged);
+    let row = |one: &Difference| {
+        vec![one.reference.clone(), one.change.to_string(), one.fields.join(", ")]
+    };
+    let rows = Vec::from_iter(changed.map(row));
+    if rows.is_empty() {
         return "Nothing would change.\n".to_owned();
     }
     let restarting = differences.iter().filter(|one| one.restarts);
     let names: Vec<&str> = restarting.filter_map(|one| one.service.as_deref()).collect();
     let names = if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
-    format!("{}Would restart: {names}\n", table::render(&rows))
+    table::with_headings(&["OBJECT", "CHANGE", "FIELDS"], rows)
+        + &format!("Would restart: {names}\n")
 }
 
 #[cfg(test)]

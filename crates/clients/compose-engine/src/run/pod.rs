@@ -15,7 +15,6 @@ use crate::deployed::{Deployed, ONE_OFF_LABEL, random_suffix};
 const RUN_LABEL: &str = "compose.quorate.dev/run";
 const POLICY: &str = "NetworkPolicy";
 
-/// A one-off pod.
 pub struct OneOff {
     pod: Value,
     /// Copies of the policies that confine the service, which select by the service label.

@@ -8,7 +8,7 @@ use quorate_cli::json::{list, name, text};
 use quorate_client::Object;
 use quorate_compose::Project;
 use quorate_compose::translate::{
-    Application, DataGroup, MOUNT_ANNOTATION, Workload, service_label,
+    Application, CONTROL_PLANE_LABEL, DataGroup, MOUNT_ANNOTATION, Workload, service_label,
 };
 use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
 use quorate_objects::pod_extensions::KEEP_IMAGE_VOLUMES;
@@ -25,7 +25,7 @@ use crate::deployed::{
     Deployed, POLL_INTERVAL, VOLUME, annotation, is_terminating, label, service_of,
 };
 use crate::error::LocateError;
-use crate::nodes::{enumerate, is_single_machine};
+use crate::nodes::{enumerate, is_loopback};
 use crate::volumes::kept_by_user;
 
 /// Annotation of a PVC that was a pod's ephemeral volume, and has kept that name.
@@ -59,8 +59,11 @@ impl State {
         self.nodes.as_deref().unwrap_or_default()
     }
 
+    /// Whether the cluster is on one machine, and nobody has given its nodes roles.
     pub fn is_single_machine(&self) -> bool {
-        is_single_machine(self.nodes())
+        let has_role = |node: &Object| label(&node.value, CONTROL_PLANE_LABEL).is_some();
+        let nodes = self.nodes();
+        !nodes.is_empty() && nodes.iter().all(|node| is_loopback(node) && !has_role(node))
     }
 
     /// The PVCs under other names that hold anonymous volumes: those that pods have as ephemeral

@@ -142,10 +142,8 @@ mod tests {
         let existing = store(&up("services: {db: {image: a, environment: {A: b}}}", &[], &[]));
         let salts = ["db", "web"].map(|name| (name.to_owned(), "salt".to_owned())).into();
         let options = TranslateOptions { salts, ..TranslateOptions::default() };
-        assert_eq!(
-            Vec::from_iter(without_new_secrets(&options, &existing).salts.into_keys()),
-            ["db"]
-        );
+        let salts = without_new_secrets(&options, &existing).salts;
+        assert_eq!(Vec::from_iter(salts.into_keys()), ["db"]);
     }
 
     #[test]

@@ -19,7 +19,6 @@ use super::query::Query;
 use crate::deployed::{PULL_POLICY, annotation, is_workload, service_of};
 use crate::docker::docker;
 
-/// The inputs of the search.
 pub struct ConfigSearch<'a> {
     pub prober: &'a Prober<'a>,
     pub project: &'a Project,

@@ -59,7 +59,6 @@ pub fn record(
     }
 }
 
-/// The inputs of the review.
 pub struct Reviewer<'a> {
     pub project: &'a Project,
     /// Those of all services, because one may use the image that another builds.

@@ -15,7 +15,6 @@ use super::probe::{CONCURRENT_PROBES, Prober, reported};
 use crate::deployed::{PULL_POLICY, annotation, image_of, is_workload, service_of};
 use crate::error::ProbeError;
 
-/// The inputs of the search.
 pub struct Inspector<'a> {
     pub prober: &'a Prober<'a>,
     /// The project's stored objects.

@@ -76,7 +76,6 @@ struct Shared {
     pushed: Option<ImagePin>,
 }
 
-/// The inputs of the search.
 pub struct Resolver<'a> {
     pub prober: &'a Prober<'a>,
     pub project: &'a Project,

@@ -45,7 +45,6 @@ impl Report {
     }
 }
 
-/// Runs probes.
 pub struct Prober<'a> {
     pub deployed: &'a Deployed,
     pub state: &'a State,
@@ -118,9 +117,9 @@ pub fn outcome(pod: &Object) -> Option<Result<Report, ProbeError>> {
             ProbeError::Unschedulable
         }
         _ if is_lost(pod) => ProbeError::NodeLost(printable(node_name(pod))),
-        _ if has_ended(pod) => ProbeError::Ended(printable(text(&pod.value, "/status/message"))),
+        _ if has_ended(pod) => ProbeError::Other(printable(text(&pod.value, "/status/message"))),
         "" | "ContainerCreating" => return None,
-        reason => ProbeError::Waiting(printable(
+        reason => ProbeError::Other(printable(
             status["state"]["waiting"]["message"].as_str().unwrap_or(reason),
         )),
     };

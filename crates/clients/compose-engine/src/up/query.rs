@@ -61,7 +61,7 @@ impl Query<'_> {
                     .then(|| format!("its probe pod timed out. {message}")),
             };
             if let Some(problem) = problem {
-                return Err(ProbeError::Waiting(printable(problem.trim_end())));
+                return Err(ProbeError::Other(printable(problem.trim_end())));
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -59,11 +59,8 @@ impl Fixture {
     /// Asserts that loading fails with one diagnostic, which contains `expected`.
     #[track_caller]
     pub fn fails_with(&self, expected: &str) {
-        let errors = self.errors();
-        assert!(
-            errors.len() == 1 && errors.to_string().contains(expected),
-            "{expected}:\n{errors}"
-        );
+        let found = self.errors();
+        assert!(found.len() == 1 && found.to_string().contains(expected), "{expected}:\n{found}");
     }
 
     /// Asserts that loading succeeds with one warning, which contains `expected`.

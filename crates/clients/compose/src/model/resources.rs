@@ -17,7 +17,6 @@ pub struct Network {
     pub origin: Origin,
 }
 
-/// A named volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Volume {
     /// The name that is not scoped to the project, if one was given.
@@ -31,7 +30,6 @@ pub struct Volume {
     pub origin: Origin,
 }
 
-/// A config or a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileObject {
     /// The name that is not scoped to the project, if one was given.
@@ -41,7 +39,6 @@ pub struct FileObject {
     pub origin: Origin,
 }
 
-/// Where the contents of a config or a secret come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileSource {
     /// `file`: an absolute path, which the loader has not read.

@@ -100,7 +100,6 @@ impl DataGroup {
     }
 }
 
-/// A named volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DockerVolume {
     /// The name that Docker Compose gives it.

@@ -8,7 +8,7 @@ use quorate_cli::context::{Context, RemoveTreeHook};
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::local::file;
 use quorate_cli::local::kubeconfig::KUBECONFIG;
-use quorate_client::ClusterFile;
+use quorate_client::{ClusterFile, ClusterFileError};
 
 use crate::files::cannot;
 use crate::local::{self, LocalCluster, Member};
@@ -74,13 +74,11 @@ impl Down {
         }
         match ClusterFile::current() {
             Ok(file) => Ok(Some(file.folder)),
-            Err(quorate_client::ClusterFileError::NoCurrent(_)) => {
+            Err(ClusterFileError::NoCurrent(_)) => {
                 Ok(Some(local::default_dir()).filter(|dir| dir.exists()))
             }
             // The folder of the last `up` was removed by hand.
-            Err(quorate_client::ClusterFileError::Io { path, .. }) => {
-                Ok(path.parent().map(Path::to_owned))
-            }
+            Err(ClusterFileError::Io { path, .. }) => Ok(path.parent().map(Path::to_owned)),
             Err(error) => Err(error.into()),
         }
     }

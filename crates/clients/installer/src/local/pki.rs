@@ -82,7 +82,6 @@ pub fn create_encryption_key(dir: &Path) -> Result<()> {
     write_atomically(&path, text.as_bytes(), 0o600)
 }
 
-/// Machines that are to have certificates.
 #[derive(Clone, Debug)]
 pub struct Machines {
     /// Names of masters, each with the hosts in its URLs.

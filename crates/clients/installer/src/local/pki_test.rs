@@ -18,9 +18,8 @@ fn cluster(nodes: &[(&str, u32)]) -> ClusterSpec {
 }
 
 fn der(pki: &Path, file: &str) -> Vec<u8> {
-    let pem = fs::read(pki.join(format!("{file}.crt"))).unwrap();
-    let base64: String =
-        String::from_utf8(pem).unwrap().lines().filter(|line| !line.starts_with('-')).collect();
+    let pem = fs::read_to_string(pki.join(format!("{file}.crt"))).unwrap();
+    let base64: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
     base64::Engine::decode(&base64::engine::general_purpose::STANDARD, base64).unwrap()
 }
 

@@ -54,7 +54,6 @@ pub struct EndpointSpec {
     pub data_dir: PathBuf,
 }
 
-/// One master process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterSpec {
     /// `m1`, …
@@ -85,7 +84,6 @@ impl MasterSpec {
     }
 }
 
-/// One agent process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpec {
     /// `n1`, …

@@ -42,11 +42,9 @@ impl Directories {
 /// A machine that belongs to a cluster.
 #[derive(Clone, Debug)]
 pub struct Installed {
-    /// The machine, as its settings describe it.
     pub machine: Machine,
     /// Its `machine.env`.
     pub settings: Settings,
-    /// What runs on it.
     pub units: Vec<Unit>,
 }
 

@@ -13,7 +13,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http_body_util::{BodyExt as _, Limited};
 use quorate_cli::commands::cluster::status::Report;
-use quorate_cli::error::{CliError, Result};
+use quorate_cli::error::Result;
 use quorate_cli::output::print;
 use quorate_client::{Client, ClientOptions, ClusterFile, ListOptions};
 use quorate_objects::{Kind, kinds, time};
@@ -22,6 +22,7 @@ use tokio::time::timeout;
 
 use super::redact::Redactor;
 use super::{Diagnosis, cluster, finding, system};
+use crate::files::cannot;
 use crate::local::process::log_tail;
 
 /// The directory that the archive unpacks to.
@@ -85,9 +86,9 @@ pub async fn write(path: &Path, diagnosis: &Diagnosis, version: &str) -> Result<
         Box::pin(bundle.add_metrics(file, report)).await;
         Box::pin(bundle.add_objects(file, report)).await?;
     }
-    let failed = |error| CliError::local(format!("cannot write {}: {error}", path.display()));
+    let failed = cannot("write", path);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    bundle.archive(file.map_err(failed)?).map_err(|error| {
+    bundle.archive(file.map_err(&failed)?).map_err(|error| {
         // The write error is the one to report.
         let _ = fs::remove_file(path);
         failed(error)

@@ -17,7 +17,6 @@ pub enum Level {
     Failure,
 }
 
-/// One result of a check.
 #[derive(Clone, Debug, Serialize)]
 pub struct Finding {
     /// A stable name, such as `ports`.

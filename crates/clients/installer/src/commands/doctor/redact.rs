@@ -42,7 +42,6 @@ const MIN_PRIVATE_LENGTH: usize = 8;
 const MIN_BASE64_LENGTH: usize = 40;
 const MIN_HEX_LENGTH: usize = 64;
 
-/// Removes secrets from text.
 #[derive(Default)]
 pub struct Redactor {
     /// Values that were withheld from the settings, and may be quoted in logs.
@@ -91,7 +90,6 @@ impl Redactor {
         words.join(" ")
     }
 
-    /// Redacts free text.
     pub fn text(&self, text: &str) -> String {
         let text =
             self.private.iter().fold(text.to_owned(), |text, value| text.replace(value, REDACTED));

@@ -93,20 +93,18 @@ pub fn has_program(name: &str) -> bool {
 
 /// Checks the programs and kernel features that pod networking and volumes need.
 pub fn node_requirements() -> Vec<Finding> {
-    let program = |(name, package): (&str, &str)| {
-        if has_program(name) {
-            return Finding::ok("programs", format!("{name} is installed"));
-        }
+    const CHECK: &str = "programs";
+    let required = PROGRAMS.map(|(name, package)| {
         let message = format!("{name} is not installed, and pod networking needs it");
-        Finding::warning("programs", message, format!("install the package {package}"))
-    };
-    let optional = OPTIONAL_PROGRAMS.map(|(name, purpose)| {
-        if has_program(name) {
-            return Finding::ok("programs", format!("{name} is installed"));
-        }
-        Finding::skipped("programs", format!("{name} is not installed; {purpose} need it"))
+        (name, Finding::warning(CHECK, message, format!("install the package {package}")))
     });
-    PROGRAMS.into_iter().map(program).chain(optional).chain(kernel(Path::new("/"))).collect()
+    let optional = OPTIONAL_PROGRAMS.map(|(name, purpose)| {
+        (name, Finding::skipped(CHECK, format!("{name} is not installed; {purpose} need it")))
+    });
+    let programs = required.into_iter().chain(optional).map(|(name, missing)| {
+        if has_program(name) { Finding::ok(CHECK, format!("{name} is installed")) } else { missing }
+    });
+    programs.chain(kernel(Path::new("/"))).collect()
 }
 
 /// The lists of the running kernel's built-in and loadable modules; empty if there are none.
