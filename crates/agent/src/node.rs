@@ -250,55 +250,30 @@ pub fn conditions(
     } else {
         ("DockerUnreachable", problems.runtime.clone())
     };
+    // A positive condition is True without trouble, and a negative one with it.
+    let positive = |good, bad, trouble: &Option<String>| match trouble {
+        None => Reported::passed(good),
+        Some(message) => Reported::failed(bad, message.clone()),
+    };
+    let negative = |good, bad, trouble: &Option<String>| {
+        let status = if trouble.is_some() { "True" } else { "False" };
+        Reported { status, ..positive(good, bad, trouble) }
+    };
+    let NodeProblems {
+        network, policy, memory_pressure: memory, disk_pressure, pid_pressure, ..
+    } = problems;
+    let memory = negative("KubeletHasSufficientMemory", "KubeletHasInsufficientMemory", memory);
+    let disk = negative("KubeletHasNoDiskPressure", "KubeletHasDiskPressure", disk_pressure);
+    let pids = negative("KubeletHasSufficientPID", "KubeletHasInsufficientPID", pid_pressure);
     let rows = [
-        (node::RUNTIME_READY, "True", "False", "DockerReachable", runtime_reason, &runtime),
-        (
-            node::NETWORK_UNAVAILABLE,
-            "False",
-            "True",
-            "PodNetworkReady",
-            "NoPodNetwork",
-            &problems.network,
-        ),
-        ("ServicesServed", "True", "False", "AllAddressesServed", "AddressNotServed", &services),
-        (
-            "NetworkPolicyEnforced",
-            "True",
-            "False",
-            "RulesApplied",
-            "CannotEnforce",
-            &problems.policy,
-        ),
-        (
-            "MemoryPressure",
-            "False",
-            "True",
-            "KubeletHasSufficientMemory",
-            "KubeletHasInsufficientMemory",
-            &problems.memory_pressure,
-        ),
-        (
-            "DiskPressure",
-            "False",
-            "True",
-            "KubeletHasNoDiskPressure",
-            "KubeletHasDiskPressure",
-            &problems.disk_pressure,
-        ),
-        (
-            "PIDPressure",
-            "False",
-            "True",
-            "KubeletHasSufficientPID",
-            "KubeletHasInsufficientPID",
-            &problems.pid_pressure,
-        ),
+        (node::RUNTIME_READY, positive("DockerReachable", runtime_reason, &runtime)),
+        (node::NETWORK_UNAVAILABLE, negative("PodNetworkReady", "NoPodNetwork", network)),
+        ("ServicesServed", positive("AllAddressesServed", "AddressNotServed", &services)),
+        ("NetworkPolicyEnforced", positive("RulesApplied", "CannotEnforce", policy)),
+        ("MemoryPressure", memory),
+        ("DiskPressure", disk),
+        ("PIDPressure", pids),
     ];
-    let rows = rows.map(|(kind, good, bad, good_reason, bad_reason, trouble)| {
-        let (status, reason) =
-            if trouble.is_none() { (good, good_reason) } else { (bad, bad_reason) };
-        (kind, Some(Reported { status, reason, message: trouble.clone() }))
-    });
     let missing_controller = |message| Reported::failed("CgroupControllerMissing", message);
     let drain = |title| Reported { message: Some(title), ..Reported::passed("FaultInjected") };
     let replaced = Reported {
@@ -312,8 +287,9 @@ pub fn conditions(
         (pod_network::ENCRYPTED, problems.encryption.clone()),
         ("ResourceLimitsEnforced", problems.unenforced_limits.clone().map(missing_controller)),
     ];
-    let all = rows.into_iter().chain(optional);
-    all.filter_map(|(kind, reported)| Some(condition(kind, reported?, previous, now))).collect()
+    let present = optional.into_iter().filter_map(|(kind, reported)| Some((kind, reported?)));
+    let all = rows.into_iter().chain(present);
+    all.map(|(kind, reported)| condition(kind, reported, previous, now)).collect()
 }
 
 fn condition(

@@ -5,11 +5,10 @@ mod support;
 
 use quorate_proto::v1::LogOptions;
 use serde_json::{Value, json};
-use support::{Cluster, docker, pod};
+use support::{Cluster, docker, is_running, pod};
 
-fn running(status: &Value) -> bool {
-    let ready = |c: &Value| c["type"] == "Ready" && c["status"] == "True";
-    status["phase"] == "Running" && status["conditions"].as_array().unwrap().iter().any(ready)
+fn sleeper(name: &str) -> Value {
+    pod(name, "Always", &[("c", "exec sleep 1000")])
 }
 
 fn all() -> LogOptions {
@@ -28,18 +27,14 @@ async fn pod_containers_share_network_and_volume() {
         json!([{"name": "WHO", "valueFrom": {"configMapKeyRef": {"name": "cm", "key": "who"}}}]);
     // While its ConfigMap is missing, the second container waits with a config error.
     cluster.assign(std::slice::from_ref(&web)).await;
-    let status = cluster
-        .status("web", "missing its configmap", |s, _| {
-            s["containerStatuses"][1]["state"]["waiting"]["reason"] == "CreateContainerConfigError"
-        })
-        .await;
+    let status = cluster.waiting("web", 1, "CreateContainerConfigError").await;
     assert!(status.to_string().contains("configmap \\\"cm\\\" not found"), "{status}");
     let config = json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "cm", "namespace": "default"}, "data": {"who": "me"},
     });
     cluster.assign(&[web.clone(), config]).await;
-    let status = cluster.status("web", "running", |s, _| running(s)).await;
+    let status = cluster.running("web").await;
     assert!(status["podIP"].as_str().unwrap().starts_with("10.199.10."), "{status}");
     let options = LogOptions { container: "reader".into(), ..all() };
     let mut log = String::new();
@@ -91,11 +86,7 @@ async fn reports_exits_and_restarts_crashed_containers() {
     let previous = LogOptions { previous: true, ..all() };
     assert_eq!(cluster.log("crash", previous).await.unwrap(), "try\n");
     for reason in ["ErrImagePull", "ImagePullBackOff"] {
-        let status = cluster
-            .status("lost", reason, |s, _| {
-                s["containerStatuses"][0]["state"]["waiting"]["reason"] == reason
-            })
-            .await;
+        let status = cluster.waiting("lost", 0, reason).await;
         assert!(status.to_string().contains("127.0.0.1:1/no/such:1"), "{status}");
     }
 }
@@ -113,13 +104,17 @@ async fn sandbox_reaps_orphans_and_mount_path_allows_colon() {
     cluster.status("shared", "succeeded", |s, _| s["phase"] == "Succeeded").await;
 }
 
+/// The ids of the pod's running containers that have this label.
+fn running_with(pod: &str, label: &str) -> String {
+    let of_pod = format!("label=quorate.dev/pod-uid={pod}");
+    docker(&["ps", "-q", "--filter", &of_pod, "--filter", &format!("label=quorate.dev/{label}")])
+}
+
 /// The id, start time and running state of each container.
 fn starts(cluster: &Cluster) -> Vec<String> {
-    let mut all: Vec<String> = cluster
-        .containers()
-        .iter()
-        .map(|id| docker(&["inspect", "-f", "{{.Id}} {{.State.StartedAt}} {{.State.Running}}", id]))
-        .collect();
+    let format = "{{.Id}} {{.State.StartedAt}} {{.State.Running}}";
+    let inspect = |id: &String| docker(&["inspect", "-f", format, id]);
+    let mut all: Vec<String> = cluster.containers().iter().map(inspect).collect();
     all.sort();
     all
 }
@@ -127,11 +122,9 @@ fn starts(cluster: &Cluster) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn restarted_agent_adopts_pods_and_removes_unassigned() {
     let mut cluster = Cluster::start("adopt", 30).await;
-    let keep = pod("keep", "Always", &[("c", "exec sleep 1000")]);
-    let gone = pod("gone", "Always", &[("c", "exec sleep 1000")]);
-    cluster.assign(&[keep.clone(), gone]).await;
-    cluster.status("keep", "running", |s, _| running(s)).await;
-    cluster.status("gone", "running", |s, _| running(s)).await;
+    cluster.assign(&[sleeper("keep"), sleeper("gone")]).await;
+    cluster.running("keep").await;
+    cluster.running("gone").await;
     let before = starts(&cluster);
     assert_eq!(before.len(), 4);
     cluster.stop_agent().await;
@@ -142,36 +135,17 @@ async fn restarted_agent_adopts_pods_and_removes_unassigned() {
     cluster.start_agent();
     cluster.agent_registered().await;
     assert_eq!(starts(&cluster), before);
-    cluster.assign(&[keep]).await;
-    cluster.status("keep", "running", |s, _| running(s)).await;
+    cluster.assign(&[sleeper("keep")]).await;
+    cluster.running("keep").await;
     cluster.until_containers(2).await;
     let after = starts(&cluster);
     assert!(after.iter().all(|start| before.contains(start)), "{before:?} {after:?}");
     // With stored assignments, the agent restarts containers without hearing from a leader.
     cluster.stop_agent().await;
-    let victim = docker(&[
-        "ps",
-        "-q",
-        "--filter",
-        "label=quorate.dev/pod-uid=keep",
-        "--filter",
-        "label=quorate.dev/role=app",
-    ]);
-    docker(&["kill", &victim]);
+    docker(&["kill", &running_with("keep", "role=app")]);
     cluster.start_agent();
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(30);
-    loop {
-        let attempts = docker(&[
-            "ps",
-            "-q",
-            "--filter",
-            "label=quorate.dev/pod-uid=keep",
-            "--filter",
-            "label=quorate.dev/attempt=1",
-        ]);
-        if !attempts.is_empty() {
-            break;
-        }
+    while running_with("keep", "attempt=1").is_empty() {
         assert!(tokio::time::Instant::now() < deadline, "not restarted without a leader");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
@@ -180,8 +154,8 @@ async fn restarted_agent_adopts_pods_and_removes_unassigned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_master_gets_heartbeats_but_changes_no_container() {
     let mut cluster = Cluster::start("old", 35).await;
-    cluster.assign(&[pod("old", "Always", &[("c", "exec sleep 1000")])]).await;
-    cluster.status("old", "running", |s, _| running(s)).await;
+    cluster.assign(&[sleeper("old")]).await;
+    cluster.running("old").await;
     let before = starts(&cluster);
     cluster.stop_agent().await;
     cluster.downgrade();
@@ -197,30 +171,27 @@ async fn master_with_two_urls_gets_one_session() {
     let mut cluster = Cluster::start_at("localhost", "twice", 40).await;
     // A second session through the other URL would replace this one within a second.
     cluster.calm(50).await;
-    cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
-    cluster.status("p", "running", |s, _| running(s)).await;
+    cluster.assign(&[sleeper("p")]).await;
+    cluster.running("p").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pod_keeps_ip_and_freed_ip_is_not_reused() {
     let mut cluster = Cluster::start("address", 50).await;
-    let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
     let address = |status: Value| status["podIP"].as_str().unwrap().to_owned();
     cluster.assign(&[sleeper("a"), sleeper("b")]).await;
-    let a = address(cluster.status("a", "running", |s, _| running(s)).await);
-    let b = address(cluster.status("b", "running", |s, _| running(s)).await);
+    let a = address(cluster.running("a").await);
+    let b = address(cluster.running("b").await);
     // Free the lower IP, because Docker on its own would assign the lowest free address.
     let (goes, free, stays, kept) = if a < b { ("a", a, "b", b) } else { ("b", b, "a", a) };
     cluster.assign(&[sleeper(stays)]).await;
     cluster.until_containers(2).await;
-    let of_pod = format!("label=quorate.dev/pod-uid={stays}");
-    let role = "label=quorate.dev/role=sandbox";
-    let sandbox = docker(&["ps", "-q", "--filter", &of_pod, "--filter", role]);
-    docker(&["rm", "-f", &sandbox]);
-    let again = |s: &Value, _: bool| running(s) && s["containerStatuses"][0]["restartCount"] == 1;
+    docker(&["rm", "-f", &running_with(stays, "role=sandbox")]);
+    let again =
+        |s: &Value, _: bool| is_running(s) && s["containerStatuses"][0]["restartCount"] == 1;
     assert_eq!(address(cluster.status(stays, "in a new sandbox", again).await), kept);
     cluster.assign(&[sleeper(stays), sleeper("new")]).await;
-    let new = address(cluster.status("new", "running", |s, _| running(s)).await);
+    let new = address(cluster.running("new").await);
     assert_ne!(new, free, "{goes} had it");
 }
 
@@ -259,10 +230,9 @@ async fn heartbeats_continue_while_proxy_drains() {
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_or_incompatible_master_leaves_containers_running() {
     let mut cluster = Cluster::start("impostor", 70).await;
-    let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
     (cluster.revision, cluster.incarnation) = (100, Some(7));
     cluster.assign(&[sleeper("kept")]).await;
-    cluster.status("kept", "running", |s, _| running(s)).await;
+    cluster.running("kept").await;
     let before = starts(&cluster);
 
     cluster.stop_agent().await;
@@ -280,7 +250,7 @@ async fn foreign_or_incompatible_master_leaves_containers_running() {
     }
     (cluster.term, cluster.revision, cluster.incarnation) = (2, 100, None);
     cluster.assign(&[sleeper("kept"), sleeper("added")]).await;
-    cluster.status("added", "running", |s, _| running(s)).await;
+    cluster.running("added").await;
     let after = starts(&cluster);
     assert!(before.iter().all(|start| after.contains(start)), "{before:?} {after:?}");
 }
@@ -288,8 +258,8 @@ async fn foreign_or_incompatible_master_leaves_containers_running() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cloned_data_dir_starts_no_pods() {
     let mut cluster = Cluster::start("clone", 80).await;
-    cluster.assign(&[pod("cloned", "Always", &[("c", "exec sleep 1000")])]).await;
-    cluster.status("cloned", "running", |s, _| running(s)).await;
+    cluster.assign(&[sleeper("cloned")]).await;
+    cluster.running("cloned").await;
     cluster.stop_agent().await;
     for id in cluster.containers() {
         docker(&["rm", "-f", &id]);

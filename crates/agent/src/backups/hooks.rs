@@ -16,7 +16,7 @@ use quorate_node_fs::{PRIVATE_FILE_MODE, create_memory_dir, make_private};
 use quorate_objects::pod::is_sidecar;
 use quorate_objects::volume_backup::{POST_HOOK, PRE_HOOK};
 use quorate_resources::freezer;
-use quorate_runtime::{ExecSpec, Process, RunState, Runtime, RuntimeError};
+use quorate_runtime::{ExecSpec, Process, Runtime, RuntimeError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
@@ -70,9 +70,9 @@ impl<'a> Hooks<'a> {
                 let Some(command) = command_of(container, variable).map_err(invalid)? else {
                     continue;
                 };
-                let running = records.iter().find(|record| {
-                    record.container == container.name && record.state == RunState::Running
-                });
+                let running = records
+                    .iter()
+                    .find(|record| record.container == container.name && record.is_running());
                 let running = running.ok_or_else(|| invalid("needs a running container"))?;
                 list.push(Hook { name, container_id: running.id.clone(), command });
             }

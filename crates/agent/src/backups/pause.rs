@@ -13,7 +13,7 @@ use quorate_objects::{pod, storage};
 use quorate_resources::Cgroup;
 use quorate_resources::freezer::{self, Pause};
 use quorate_restic::SHORT;
-use quorate_runtime::{ContainerInfo, RunState};
+use quorate_runtime::ContainerInfo;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::volume::Volume;
@@ -126,7 +126,7 @@ async fn running(volume: &Volume) -> Result<(Vec<ContainerInfo>, Vec<String>), B
             affected.push(record.id.clone());
             // A restore hook runs as `NAME.restore`.
             let name = record.container.split('.').next().unwrap_or_default();
-            if record.state == RunState::Running && names.iter().any(|one| one == name) {
+            if record.is_running() && names.iter().any(|one| one == name) {
                 // A pause would use up its grace period.
                 if !pod::is_active(&object) {
                     return Err(PauseError::Disturbed.into());

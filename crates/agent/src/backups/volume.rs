@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup as _;
 use quorate_objects::volume_backup::task::Task;
 use quorate_objects::{pod, storage};
 use quorate_restic::Root;
@@ -55,7 +53,7 @@ impl Volume {
             Ok(Root { readable, writable })
         };
         let root = blocking("mount the volume, which needs root", FILE_TIMEOUT, open).await?;
-        let claim = SharedLookup(context.objects.clone()).claim(&task.namespace, &task.claim);
+        let claim = context.lookup().claim(&task.namespace, &task.claim);
         let name = claim.as_deref().and_then(storage::volume_of).unwrap_or_default().to_owned();
         let (claim, abandoned) = (task.claim.clone(), abandoned.clone());
         Ok(Self { context: Arc::clone(context), pod, claim, name, directory, root, abandoned })

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_resources::eviction::pressure::Shortage;
 use quorate_resources::eviction::ranking::{self, Candidate};
 use quorate_resources::eviction::thresholds::Signal;
-use quorate_runtime::{ContainerInfo, Role, RunState};
+use quorate_runtime::{ContainerInfo, Role};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -125,7 +125,7 @@ impl Monitor {
     /// Completes once the pod has stopped, and either the pressure is gone or the pod has released
     /// the resource.
     async fn until_released(self: &Arc<Self>, pod: &Arc<Pod>, signal: Signal) {
-        let runs = |r: &ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Running;
+        let runs = |r: &ContainerInfo| r.role != Role::Sandbox && r.is_running();
         loop {
             sleep(READ_INTERVAL).await;
             let Ok(records) = self.context.runtime.list(Some(uid(pod))).await else { continue };

@@ -55,27 +55,23 @@ impl Masters {
     pub fn new(contact: &Contact) -> Result<Self, FaultError> {
         let tls = contact.certificate.as_ref().map(|(dir, name)| LiveTls::load(dir, name));
         let tls = tls.transpose()?;
-        let channel =
-            |url: &String| {
-                let mut endpoint =
-                    Endpoint::from_shared(url.clone()).ok()?.connect_timeout(CALL_TIMEOUT);
-                if let Some(tls) = &tls {
-                    endpoint = endpoint.tls_config(tls.current().client()).ok()?;
-                }
-                let exempt = contact.exempt;
-                Some(endpoint.connect_with_connector_lazy(tower::service_fn(move |url| {
-                    connect(url, exempt)
-                })))
-            };
+        let channel = |url: &String| {
+            let mut endpoint =
+                Endpoint::from_shared(url.clone()).ok()?.connect_timeout(CALL_TIMEOUT);
+            if let Some(tls) = &tls {
+                endpoint = endpoint.tls_config(tls.current().client()).ok()?;
+            }
+            let exempt = contact.exempt;
+            let connector = tower::service_fn(move |url| connect(url, exempt));
+            Some(endpoint.connect_with_connector_lazy(connector))
+        };
         let channels: Vec<Channel> = contact.masters.iter().filter_map(channel).collect();
         if channels.is_empty() {
             return Err(FaultError::NoMasters);
         }
         let (node_name, token) = (contact.node.clone(), contact.token.clone());
-        Ok(Self {
-            channels,
-            request: v1::ConfirmFaultRequest { node_name, token, ..Default::default() },
-        })
+        let request = v1::ConfirmFaultRequest { node_name, token, ..Default::default() };
+        Ok(Self { channels, request })
     }
 
     /// The first answer of any master; `None` if there is none in time.

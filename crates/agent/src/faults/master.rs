@@ -56,11 +56,8 @@ impl Master {
 
     fn is_in_unit(&self) -> bool {
         let text = fs::read_to_string(self.proc("cgroup")).unwrap_or_default();
-        text.lines().any(|line| {
-            line.splitn(3, ':')
-                .nth(2)
-                .is_some_and(|path| path.ends_with(UNIT) && !path.contains("/user.slice/"))
-        })
+        let mut paths = text.lines().filter_map(|line| line.splitn(3, ':').nth(2));
+        paths.any(|path| path.ends_with(UNIT) && !path.contains("/user.slice/"))
     }
 
     /// Whether it has this process's user, program and files, so that starting it grants nobody anything.
@@ -85,9 +82,7 @@ impl Master {
             cluster: cluster.to_owned(),
             program: link("exe")?,
             arguments: self.arguments.clone(),
-            environment: variables
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
+            environment: variables.map(|(name, value)| (name.into(), value.into())).collect(),
             directory: link("cwd")?,
             log: link("fd/2")?,
         }))

@@ -128,10 +128,8 @@ impl Faults {
     }
 
     fn check_consent(&self, kind: FaultKind, has_master: bool) -> Result<(), FaultError> {
-        let needed = [
-            (kind.scope() != Scope::Pod).then(|| kind.scope()),
-            has_master.then_some(Scope::Master),
-        ];
+        let own = Some(kind.scope()).filter(|scope| *scope != Scope::Pod);
+        let needed = [own, has_master.then_some(Scope::Master)];
         match needed.into_iter().flatten().find(|scope| !self.allowed.contains(scope)) {
             None => Ok(()),
             Some(scope) => Err(FaultError::NotEnabled {

@@ -8,7 +8,7 @@ use quorate_network::services::table_name;
 use quorate_objects::fault::FaultKind;
 use quorate_proto::v1;
 use quorate_resources::Cgroup;
-use quorate_runtime::{ContainerInfo, Role, RunState};
+use quorate_runtime::{ContainerInfo, Role};
 
 use super::actions::Action;
 use super::error::FaultError;
@@ -72,10 +72,9 @@ impl Translator<'_> {
             return Err(FaultError::RemoteEngine);
         }
         let all = self.context.runtime.list(pod_uid).await?;
-        let running = all.into_iter().filter(|info| info.state == RunState::Running);
-        Ok(running
-            .filter_map(|info| Some(Running { process: Process::of(info.pid?)?, info }))
-            .collect())
+        let running =
+            |info: ContainerInfo| Some(Running { process: Process::of(info.pid?)?, info });
+        Ok(all.into_iter().filter(ContainerInfo::is_running).filter_map(running).collect())
     }
 
     async fn of_pod(&self, kind: FaultKind, pod: Option<&Pod>) -> Result<Vec<Action>, FaultError> {
@@ -84,11 +83,9 @@ impl Translator<'_> {
         let pod = pod
             .filter(|pod| pod.metadata.uid.as_ref() == Some(&fault.uid))
             .ok_or_else(not_running)?;
-        let (sandboxes, mut containers): (Vec<_>, Vec<_>) = self
-            .running(Some(&fault.uid))
-            .await?
-            .into_iter()
-            .partition(|it| it.info.role == Role::Sandbox);
+        let running = self.running(Some(&fault.uid)).await?;
+        let (sandboxes, mut containers): (Vec<_>, Vec<_>) =
+            running.into_iter().partition(|it| it.info.role == Role::Sandbox);
         let sandbox = sandboxes.first().ok_or_else(not_running)?.process;
         let first =
             pod.spec.iter().flat_map(|spec| &spec.containers).next().map(|it| it.name.as_str());
@@ -140,11 +137,12 @@ impl Translator<'_> {
                 Resource::Disk { container, path: fault.path.clone().into(), bytes: fault.bytes }
             }
             FaultKind::MemoryPressure => {
+                let unlimited = || FaultError::NoMemoryLimit { pod: fault.target.clone() };
                 let limit = cgroup
                     .usage()
                     .ok()
                     .and_then(|usage| usage.memory_limit)
-                    .ok_or_else(|| FaultError::NoMemoryLimit { pod: fault.target.clone() })?;
+                    .ok_or_else(unlimited)?;
                 Resource::Memory { bytes: limit / 100 * u64::from(fault.percent) }
             }
             _ => return Err(FaultError::NotForNodes { kind }),
@@ -166,9 +164,8 @@ impl Translator<'_> {
             return Ok((cuts.chain(agent).collect(), note.to_owned()));
         }
         let mut peers = addresses(&self.task.node_addresses);
-        for url in
-            self.task.masters.iter().flat_map(|master| [&master.client_url, &master.peer_url])
-        {
+        let masters = self.task.masters.iter();
+        for url in masters.flat_map(|master| [&master.client_url, &master.peer_url]) {
             peers.extend(resolve(url).await?.iter().map(SocketAddr::ip));
         }
         peers.retain(|peer| !own.contains(peer) && !peer.is_loopback());
@@ -179,10 +176,8 @@ impl Translator<'_> {
 
     async fn of_master(&self, kind: FaultKind) -> Result<(Vec<Action>, String), FaultError> {
         let (name, local) = (&self.fault.target, Master::all(self.cluster));
-        let master = local
-            .iter()
-            .find(|master| master.name() == name)
-            .ok_or_else(|| FaultError::MasterNotFound { name: name.to_owned() })?;
+        let missing = || FaultError::MasterNotFound { name: name.to_owned() };
+        let master = local.iter().find(|master| master.name() == name).ok_or_else(missing)?;
         let process = master.process;
         let (action, note) = match kind {
             FaultKind::KillMaster => {

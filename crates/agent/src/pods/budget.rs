@@ -85,9 +85,6 @@ mod tests {
         let spec =
             |count| PodSpec { containers: vec![Container::default(); count], ..PodSpec::default() };
         assert_eq!(check_counts(&spec(256)), Ok(()));
-        assert!(
-            check_counts(&spec(257))
-                .is_err_and(|error| error.to_string().contains("257 containers"))
-        );
+        assert!(check_counts(&spec(257)).unwrap_err().to_string().contains("257 containers"));
     }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_assignments::SharedAssignments;
+use quorate_assignments::{SharedAssignments, SharedLookup};
 use quorate_csi::Csi;
 use quorate_log_archive::LogArchive;
 use quorate_network::bridge::NetworkState;
@@ -102,6 +102,10 @@ pub struct Context {
 }
 
 impl Context {
+    pub fn lookup(&self) -> SharedLookup {
+        SharedLookup(self.objects.clone())
+    }
+
     /// Archives the log of the container `id`, which is about to be removed.
     pub async fn archive_log(&self, pod: &Pod, records: &[ContainerInfo], id: &str) {
         let record = records.iter().find(|record| record.id == id);

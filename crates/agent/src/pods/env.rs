@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EnvVarSource, Pod, ResourceFieldSelector, ResourceRequirements, Secret,
     ServicePort,
 };
-use quorate_assignments::lookup::Lookup;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use quorate_assignments::SharedLookup;
 use quorate_objects::pod::Bound;
 use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::withheld;
@@ -26,10 +28,8 @@ const VARIABLE_OVERHEAD_BYTES: usize = 64;
 pub enum EnvError {
     #[error(transparent)]
     Budget(#[from] BudgetError),
-    #[error("no key \"{key}\" in configmap \"{name}\"")]
-    NoConfigMapKey { key: String, name: String },
-    #[error("no key \"{key}\" in secret \"{name}\"")]
-    NoSecretKey { key: String, name: String },
+    #[error("no key \"{key}\" in {kind} \"{name}\"")]
+    NoKey { kind: &'static str, key: String, name: String },
     #[error(
         "env.valueFrom.fileKeyRef is not supported; use configMapKeyRef or \
          secretKeyRef, or read the file in the container's command"
@@ -45,14 +45,10 @@ pub enum EnvError {
     UnknownContainer { name: String },
     #[error("unknown field \"{path}\"")]
     UnknownField { path: String },
-    #[error("configmap \"{name}\" not found")]
-    ConfigMapNotFound { name: String },
-    #[error("configmap \"{name}\" is not available: {reason}")]
-    ConfigMapWithheld { name: String, reason: String },
-    #[error("secret \"{name}\" not found")]
-    SecretNotFound { name: String },
-    #[error("secret \"{name}\" is not available: {reason}")]
-    SecretWithheld { name: String, reason: String },
+    #[error("{kind} \"{name}\" not found")]
+    NotFound { kind: &'static str, name: String },
+    #[error("{kind} \"{name}\" is not available: {reason}")]
+    Withheld { kind: &'static str, name: String, reason: String },
 }
 
 /// Values that are known only on the node.
@@ -76,7 +72,7 @@ pub struct NodeValues {
 pub fn variables(
     pod: &Pod,
     container: &Container,
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     node: &NodeValues,
 ) -> Result<BTreeMap<String, String>, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -122,34 +118,26 @@ fn from_source(
     pod: &Pod,
     container: &Container,
     source: &EnvVarSource,
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     node: &NodeValues,
 ) -> Result<Option<String>, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let require = |value: Option<String>, optional: Option<bool>, kind, name: &str, key: &str| {
+        if value.is_none() && optional != Some(true) {
+            return Err(EnvError::NoKey { kind, key: key.to_owned(), name: name.to_owned() });
+        }
+        Ok(value)
+    };
     if let Some(reference) = &source.config_map_key_ref {
-        let optional = reference.optional == Some(true);
         let found = config_map(lookup, namespace, &reference.name, reference.optional)?;
         let value = found.data.as_ref().and_then(|data| data.get(&reference.key)).cloned();
-        if value.is_none() && !optional {
-            return Err(EnvError::NoConfigMapKey {
-                key: reference.key.clone(),
-                name: reference.name.clone(),
-            });
-        }
-        return Ok(value);
+        return require(value, reference.optional, "configmap", &reference.name, &reference.key);
     }
     if let Some(reference) = &source.secret_key_ref {
-        let optional = reference.optional == Some(true);
         let found = secret(lookup, namespace, &reference.name, reference.optional)?;
         let value = found.data.as_ref().and_then(|data| data.get(&reference.key));
         let value = value.map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
-        if value.is_none() && !optional {
-            return Err(EnvError::NoSecretKey {
-                key: reference.key.clone(),
-                name: reference.name.clone(),
-            });
-        }
-        return Ok(value);
+        return require(value, reference.optional, "secret", &reference.name, &reference.key);
     }
     if let Some(reference) = &source.field_ref {
         return field(pod, &reference.field_path, node).map(Some);
@@ -258,36 +246,34 @@ pub fn field(pod: &Pod, path: &str, node: &NodeValues) -> Result<String, EnvErro
 
 /// A ConfigMap; an empty one if it is optional and missing.
 pub(super) fn config_map(
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     namespace: &str,
     name: &str,
     optional: Option<bool>,
 ) -> Result<Arc<ConfigMap>, EnvError> {
-    let found = lookup.config_map(namespace, name);
-    let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
-    let found = found.ok_or_else(|| EnvError::ConfigMapNotFound { name: name.to_owned() })?;
-    match withheld::reason(&found.metadata) {
-        Some(reason) => {
-            Err(EnvError::ConfigMapWithheld { name: name.to_owned(), reason: reason.to_owned() })
-        }
-        None => Ok(found),
-    }
+    available("configmap", name, lookup.config_map(namespace, name), optional)
 }
 
 /// A Secret; an empty one if it is optional and missing.
 pub(super) fn secret(
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     namespace: &str,
     name: &str,
     optional: Option<bool>,
 ) -> Result<Arc<Secret>, EnvError> {
-    let found = lookup.secret(namespace, name);
+    available("secret", name, lookup.secret(namespace, name), optional)
+}
+
+fn available<T: Default + Metadata<Ty = ObjectMeta>>(
+    kind: &'static str,
+    name: &str,
+    found: Option<Arc<T>>,
+    optional: Option<bool>,
+) -> Result<Arc<T>, EnvError> {
     let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
-    let found = found.ok_or_else(|| EnvError::SecretNotFound { name: name.to_owned() })?;
-    match withheld::reason(&found.metadata) {
-        Some(reason) => {
-            Err(EnvError::SecretWithheld { name: name.to_owned(), reason: reason.to_owned() })
-        }
+    let found = found.ok_or_else(|| EnvError::NotFound { kind, name: name.to_owned() })?;
+    match withheld::reason(T::metadata(&found)) {
+        Some(reason) => Err(EnvError::Withheld { kind, name: name.into(), reason: reason.into() }),
         None => Ok(found),
     }
 }
@@ -297,7 +283,7 @@ fn service_variables(
     all: &mut BTreeMap<String, String>,
     namespace: &str,
     links: bool,
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
 ) {
     // Every pod gets the variables of the `kubernetes` Service, which in-cluster clients expect.
     let mut services = lookup.services("default");

@@ -1,50 +1,27 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::sync::Arc;
-
-use k8s_openapi::api::core::v1::{
-    ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret, Service,
-};
 use quorate_resources::Amounts;
 use serde_json::json;
 
 use super::*;
+use crate::pods::fake::{lookup, parse};
 
-struct Fixed;
-
-impl Lookup for Fixed {
-    fn config_map(&self, _namespace: &str, name: &str) -> Option<Arc<ConfigMap>> {
-        (name == "cm")
-            .then(|| Arc::new(serde_json::from_value(json!({"data": {"K": "v"}})).unwrap()))
-    }
-    fn secret(&self, _namespace: &str, name: &str) -> Option<Arc<Secret>> {
-        let placeholder = json!({"metadata": {"annotations": {withheld::ANNOTATION: "too large"}}});
-        (name == "withheld").then(|| Arc::new(serde_json::from_value(placeholder).unwrap()))
-    }
-    fn claim(&self, _namespace: &str, _name: &str) -> Option<Arc<PersistentVolumeClaim>> {
-        None
-    }
-    fn volume(&self, _name: &str) -> Option<Arc<PersistentVolume>> {
-        None
-    }
-    fn services(&self, namespace: &str) -> Vec<Service> {
-        let name = if namespace == "default" { "kubernetes" } else { "my-db" };
-        let service = json!({
-            "metadata": {"name": name, "namespace": namespace},
-            "spec": {"clusterIP": "10.9.0.7", "ports": [{"name": "sql", "port": 5432}]},
-        });
-        vec![serde_json::from_value(service).unwrap()]
-    }
+fn objects() -> SharedLookup {
+    let service = |namespace: &str, name: &str| {
+        json!({"kind": "Service", "metadata": {"name": name, "namespace": namespace},
+            "spec": {"clusterIP": "10.9.0.7", "ports": [{"name": "sql", "port": 5432}]}})
+    };
+    let config = json!({"kind": "ConfigMap", "metadata": {"name": "cm", "namespace": "d"},
+        "data": {"K": "v"}});
+    let withheld = json!({"kind": "Secret", "metadata": {"name": "withheld", "namespace": "d",
+        "annotations": {withheld::ANNOTATION: "too large"}}});
+    lookup(&[service("default", "kubernetes"), service("d", "my-db"), config, withheld])
 }
 
 fn resolve(container: serde_json::Value) -> Result<BTreeMap<String, String>, EnvError> {
-    let pod = serde_json::from_value(json!({
-        "metadata": {"name": "p", "namespace": "d", "labels": {"app": "x"}}
-    }))
-    .unwrap();
-    let container = serde_json::from_value(container).unwrap();
+    let pod = parse(json!({"metadata": {"name": "p", "namespace": "d", "labels": {"app": "x"}}}));
     let node = NodeValues { pod_ip: "10.1.0.2".into(), ..Default::default() };
-    variables(&pod, &container, &Fixed, &node)
+    variables(&pod, &parse(container), &objects(), &node)
 }
 
 #[test]
@@ -101,21 +78,20 @@ fn rejects_file_key_ref() {
 #[test]
 fn api_server_variables_ignore_enable_service_links() {
     let mut all = BTreeMap::new();
-    service_variables(&mut all, "d", false, &Fixed);
+    service_variables(&mut all, "d", false, &objects());
     assert_eq!(all["KUBERNETES_PORT"], "tcp://10.9.0.7:5432");
     assert!(all.keys().all(|name| name.starts_with("KUBERNETES_")), "{all:?}");
 }
 
 #[test]
 fn resource_field_ref_rounds_up_and_defaults_limits() {
-    let pod: Pod = serde_json::from_value(json!({"spec": {
+    let pod: Pod = parse(json!({"spec": {
         "resources": {"limits": {"memory": "1Gi"}},
         "initContainers": [{"name": "bare", "resources": {"limits": {"cpu": "0"}}}],
         "containers": [{"name": "c", "resources": {
             "requests": {"cpu": "250m"}, "limits": {"cpu": "1500m", "memory": "64M"},
         }}],
-    }}))
-    .unwrap();
+    }}));
     let allocatable =
         Amounts { cpu_millis: 3900, memory_bytes: 8 << 30, ephemeral_bytes: 10 << 30 };
     let resources = NodeResources { allocatable, ..NodeResources::default() };
@@ -123,7 +99,7 @@ fn resource_field_ref_rounds_up_and_defaults_limits() {
     let value = |container: &str, resource: &str, divisor: &str| {
         let selector =
             json!({"containerName": container, "resource": resource, "divisor": divisor});
-        resource_field(&serde_json::from_value(selector).unwrap(), &pod, Some("c"), &node)
+        resource_field(&parse(selector), &pod, Some("c"), &node)
     };
     for (container, resource, divisor, expected) in [
         ("", "limits.cpu", "0", "2"),

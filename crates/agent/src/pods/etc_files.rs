@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, HostAlias, Pod, PodSpec};
 use quorate_network::dns::{DOMAIN, resolv_conf};
 use quorate_runtime::{Bind, Dns};
 use tracing::warn;
@@ -162,14 +162,11 @@ fn hosts(pod: &Pod, ip: &str, node_hosts: &str) -> String {
         format!("# Kubernetes-managed hosts file.\n{STANDARD_HOSTS}{ip}\t{own}\n")
     };
     let aliases = pod.spec.iter().flat_map(|spec| spec.host_aliases.iter().flatten());
-    let lines: Vec<String> = aliases
-        .filter_map(|alias| {
-            Some(format!("{}\t{}\n", alias.ip, alias.hostnames.as_ref()?.join("\t")))
-        })
-        .collect();
+    let line = |it: &HostAlias| Some(format!("{}\t{}\n", it.ip, it.hostnames.as_ref()?.join("\t")));
+    let lines: String = aliases.filter_map(line).collect();
     if !lines.is_empty() {
         text.push_str("\n# Entries added by HostAliases.\n");
-        text.push_str(&lines.concat());
+        text.push_str(&lines);
     }
     text
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,12 +12,14 @@ use futures::stream::{BoxStream, StreamExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use quorate_assignments::{Assignments, SharedLookup};
+use quorate_proto::v1;
 use quorate_runtime::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
     LogQuery, Output, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError,
-    RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
+    RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[derive(Default)]
 pub(crate) struct State {
@@ -63,14 +66,8 @@ pub(crate) struct Fake {
 impl Fake {
     pub(crate) fn exit(&self, container: &str, code: i32) {
         let mut state = self.state.lock();
-        let record = state
-            .records
-            .iter_mut()
-            .find(|r| r.container == container && r.state == RunState::Running)
-            .unwrap();
-        record.state = RunState::Exited;
-        record.exit_code = code;
-        record.finished_at = Some(quorate_objects::time::timestamp());
+        let record = state.records.iter_mut().find(|r| r.container == container && r.is_running());
+        end(record.unwrap(), code);
     }
 
     pub(crate) fn records(&self) -> Vec<ContainerInfo> {
@@ -85,6 +82,27 @@ impl Fake {
     }
 }
 
+fn end(record: &mut ContainerInfo, code: i32) {
+    (record.state, record.exit_code) = (RunState::Exited, code);
+    record.finished_at = Some(quorate_objects::time::timestamp());
+}
+
+pub(crate) fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+/// A cache of these objects. With `complete`, a leader has confirmed it.
+pub(crate) fn assignments(objects: &[Value], complete: bool) -> Assignments {
+    let object = |one: &Value| v1::Object { json: one.to_string().into(), ..Default::default() };
+    let (mut all, set) = (Assignments::default(), objects.iter().map(object).collect());
+    all.apply(v1::Assignments { term: 1, complete, set, ..Default::default() }).unwrap();
+    all
+}
+
+pub(crate) fn lookup(objects: &[Value]) -> SharedLookup {
+    SharedLookup(Arc::new(assignments(objects, false).into()))
+}
+
 /// Builds the record of a running container.
 pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> ContainerInfo {
     ContainerInfo {
@@ -93,24 +111,14 @@ pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> Co
         role,
         container: container.into(),
         attempt,
-        failures: 0,
         sandbox: if role == Role::Sandbox { String::new() } else { format!("{uid}-sandbox--0") },
         grace: 1,
         image: "img:1".into(),
         image_id: "sha256:1".into(),
         state: RunState::Running,
-        created_at: Timestamp::UNIX_EPOCH,
         started_at: Some(Timestamp::UNIX_EPOCH),
-        finished_at: None,
-        exit_code: 0,
-        oom_killed: false,
-        error: String::new(),
         ip: (role == Role::Sandbox).then(|| "10.1.0.2".parse().unwrap()),
-        unready: false,
-        pid: None,
-        resources: Resources::default(),
-        log_path: None,
-        image_volumes: Vec::new(),
+        ..ContainerInfo::default()
     }
 }
 
@@ -118,13 +126,32 @@ pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> Co
 pub(crate) fn pod(uid: &str, policy: &str, containers: &[&str]) -> Pod {
     let containers: Vec<_> =
         containers.iter().map(|name| json!({"name": name, "image": "img:1"})).collect();
-    serde_json::from_value(json!({
+    parse(json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": uid, "namespace": "default", "uid": uid},
         "spec": {"restartPolicy": policy, "containers": containers,
             "automountServiceAccountToken": false},
     }))
-    .unwrap()
+}
+
+/// The pod `p` with the container `a` and these init containers.
+pub(crate) fn with_inits(policy: &str, inits: Value) -> Pod {
+    let mut pod = pod("p", policy, &["a"]);
+    pod.spec.as_mut().unwrap().init_containers = parse(inits);
+    pod
+}
+
+pub(crate) fn sidecar() -> Value {
+    json!({"name": "s", "image": "img:1", "restartPolicy": "Always"})
+}
+
+/// The record of an exited container of the pod `p`.
+pub(crate) fn exited(role: Role, container: &str, attempt: u32, exit_code: i32) -> ContainerInfo {
+    ContainerInfo { state: RunState::Exited, exit_code, ..record("p", role, container, attempt) }
+}
+
+pub(crate) fn now() -> Timestamp {
+    "2026-01-01T00:00:00Z".parse().unwrap()
 }
 
 #[async_trait]
@@ -136,10 +163,6 @@ impl Runtime for Fake {
         }
         self.check()?;
         Ok(RuntimeInfo { name: "fake".into(), version: "1".into(), ..RuntimeInfo::default() })
-    }
-
-    async fn ensure_network(&self, _cidr: &str) -> Result<(), RuntimeError> {
-        self.check()
     }
 
     async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
@@ -201,28 +224,8 @@ impl Runtime for Fake {
         Ok(())
     }
 
-    async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
-        self.check().map(|()| 0)
-    }
-
-    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
-        self.check().map(|()| Vec::new())
-    }
-
-    async fn remove_image(&self, _name: &str) -> Result<(), RuntimeError> {
-        self.check()
-    }
-
-    async fn remove_pod_volumes(&self, _pod_uid: &str) -> Result<(), RuntimeError> {
-        self.check()
-    }
-
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         self.check().map(|()| PathBuf::from("/volumes").join(&spec.name))
-    }
-
-    async fn remove_volume(&self, _name: &str) -> Result<(), RuntimeError> {
-        self.check()
     }
 
     async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {
@@ -236,9 +239,7 @@ impl Runtime for Fake {
         tokio::time::sleep(takes).await;
         let mut state = self.state.lock();
         if let Some(record) = state.records.iter_mut().find(|r| r.id == id) {
-            record.state = RunState::Exited;
-            record.exit_code = 143;
-            record.finished_at = Some(quorate_objects::time::timestamp());
+            end(record, 143);
         }
         Ok(())
     }
@@ -259,18 +260,14 @@ impl Runtime for Fake {
 
     async fn exec(&self, _id: &str, _spec: &ExecSpec) -> Result<Attached, RuntimeError> {
         self.check()?;
-        let takes = {
-            let mut state = self.state.lock();
-            state.execs += 1;
-            if state.exec_stuck {
-                return Err(RuntimeError::Timeout("exec"));
-            }
-            state.exec_takes
-        };
-        let pieces = self.state.lock().exec_output.clone();
-        let pieces = pieces.into_iter().map(|piece| Ok((Output::Stdout, piece)));
+        let mut state = self.state.lock();
+        state.execs += 1;
+        if state.exec_stuck {
+            return Err(RuntimeError::Timeout("exec"));
+        }
+        let pieces = state.exec_output.clone().into_iter().map(|piece| Ok((Output::Stdout, piece)));
         let process = Process::Exec("exec".into());
-        let written = futures::stream::once(tokio::time::sleep(takes));
+        let written = futures::stream::once(tokio::time::sleep(state.exec_takes));
         let output = written.filter_map(|()| std::future::ready(None));
         let output = output.chain(futures::stream::iter(pieces)).boxed();
         Ok(Attached { process, input: Box::pin(tokio::io::sink()), output })

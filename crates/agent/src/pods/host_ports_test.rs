@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::pods::fake::parse;
 
 fn pod(uid: &str, revision: u64, port: Value) -> Pod {
-    serde_json::from_value(json!({
+    parse(json!({
         "metadata": {"uid": uid, "resourceVersion": revision.to_string()},
         "spec": {"containers": [{"name": "c", "ports": [port]}]},
     }))
-    .unwrap()
 }
 
 fn web() -> Value {
@@ -43,8 +43,7 @@ fn only_a_live_pod_blocks() {
         ports.set_live("holder", true);
         assert_eq!(ports.admit("next"), Admission::Taken);
         if deleted {
-            holder.metadata.deletion_timestamp =
-                serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+            holder.metadata.deletion_timestamp = Some(quorate_objects::time::now());
             assign(&ports, &[&holder, &next]);
         } else {
             ports.set_live("holder", false);

@@ -9,14 +9,14 @@ use quorate_network::bridge::NetworkState;
 use quorate_network::ipam::IpAllocator;
 use quorate_proto::v1;
 use quorate_resources::{Amounts, NodeResources, PodCgroups};
-use quorate_runtime::{HostInfo, Role, RunState};
+use quorate_runtime::{ContainerInfo, HostInfo, Role, RunState};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::*;
 use crate::eviction::PulledImages;
 use crate::log_links::LogLinks;
-use crate::pods::fake::{Fake, pod, record};
+use crate::pods::fake::{Fake, assignments, parse, pod, record};
 use crate::pods::outbox::Outbox;
 use crate::pods::tokens::TokenCache;
 
@@ -41,8 +41,15 @@ struct Fixture {
     folder: tempfile::TempDir,
 }
 
-fn fixture(fake: Arc<Fake>) -> Fixture {
-    fixture_in(fake, tempfile::tempdir().unwrap())
+fn fixture() -> Fixture {
+    fixture_in(Arc::default(), tempfile::tempdir().unwrap())
+}
+
+/// A node whose engine has these containers when the agent starts.
+fn fixture_with(records: &[ContainerInfo]) -> Fixture {
+    let fixture = fixture();
+    fixture.fake.state.lock().records = records.to_vec();
+    fixture
 }
 
 /// A node with two cores and 1 GiB of memory.
@@ -98,17 +105,24 @@ impl Fixture {
             }
         }
     }
+
+    async fn until_running(&mut self, containers: &[&str]) {
+        self.until("running", |fake, _| containers.iter().all(|name| running(fake, name))).await;
+    }
+
+    async fn until_status(&mut self, what: &str, mut done: impl FnMut(&Value) -> bool) -> Value {
+        self.until(what, |_, outbox| told(outbox).is_some_and(|(status, _)| done(&status))).await;
+        told(&self.outbox).unwrap().0
+    }
+
+    fn assign(&mut self, object: &Pod) {
+        self.assign(&object);
+    }
 }
 
 /// Applies `all` as the complete assignments from a ready leader.
 fn confirm(objects: &SharedAssignments, all: &[Value]) {
-    let object = |value: &Value| v1::Object {
-        json: serde_json::to_vec(value).unwrap().into(),
-        ..v1::Object::default()
-    };
-    let set = all.iter().map(object).collect();
-    let message = v1::Assignments { term: 1, full: true, set, ..v1::Assignments::default() };
-    objects.write().apply(message).unwrap();
+    *objects.write() = assignments(all, true);
 }
 
 /// The latest unacknowledged status of the only pod, and whether the pod is terminated.
@@ -132,25 +146,20 @@ fn is_terminated(fake: &Fake, outbox: &Outbox) -> bool {
 }
 
 fn running(fake: &Fake, container: &str) -> bool {
-    fake.records().iter().any(|r| r.container == container && r.state == RunState::Running)
+    fake.records().iter().any(|r| r.container == container && r.is_running())
 }
 
 #[tokio::test]
 async fn reports_status_from_start_to_deletion() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let mut object = pod("p", "Always", &["a", "b"]);
-    fixture.manager.assign(&[Arc::new(object.clone())]);
+    fixture.assign(&object);
     fixture
-        .until("ready", |_, outbox| {
-            told(outbox).is_some_and(|(status, _)| {
-                status["phase"] == "Running"
-                    && status["podIP"] == "10.1.0.2"
-                    && status["conditions"]
-                        .as_array()
-                        .unwrap()
-                        .iter()
-                        .all(|c| c["status"] == "True")
-            })
+        .until_status("ready", |status| {
+            let conditions = status["conditions"].as_array().unwrap();
+            status["phase"] == "Running"
+                && status["podIP"] == "10.1.0.2"
+                && conditions.iter().all(|c| c["status"] == "True")
         })
         .await;
     let batch = fixture.outbox.batch().unwrap();
@@ -172,7 +181,7 @@ async fn reports_status_from_start_to_deletion() {
         assert!(metrics.lines().any(|line| line == sample), "{sample} is not in\n{metrics}");
     }
     object.metadata.deletion_timestamp = serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap();
-    fixture.manager.assign(&[Arc::new(object)]);
+    fixture.assign(&object);
     fixture.until("terminated", is_terminated).await;
     fixture.manager.assign(&[]);
     let deadline = Instant::now() + Duration::from_secs(20);
@@ -183,18 +192,22 @@ async fn reports_status_from_start_to_deletion() {
     assert!(told(&fixture.outbox).is_none(), "a pod that is gone is not told of");
 }
 
-/// A pod with a preStop hook and a sidecar, and a terminating copy of it with a 10 s grace period.
-fn ending() -> (Pod, Pod) {
-    let mut object = pod("p", "Always", &["a"]);
+/// Runs a pod with a preStop hook and a sidecar. Returns it as deleted with a 10 s grace period.
+async fn ending() -> (Fixture, Pod) {
+    let (mut fixture, mut object) = (fixture(), pod("p", "Always", &["a"]));
     let spec = object.spec.as_mut().unwrap();
-    let hook = json!({"preStop": {"exec": {"command": ["x"]}}});
-    spec.containers[0].lifecycle = serde_json::from_value(hook).unwrap();
-    let sidecar = json!([{"name": "s", "image": "img:1", "restartPolicy": "Always"}]);
-    spec.init_containers = serde_json::from_value(sidecar).unwrap();
-    let mut ending = object.clone();
-    ending.metadata.deletion_timestamp = serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap();
-    ending.metadata.deletion_grace_period_seconds = Some(10);
-    (object, ending)
+    spec.containers[0].lifecycle = parse(json!({"preStop": {"exec": {"command": ["x"]}}}));
+    spec.init_containers =
+        parse(json!([{"name": "s", "image": "img:1", "restartPolicy": "Always"}]));
+    fixture.assign(&object);
+    fixture.until_running(&["a", "s"]).await;
+    (fixture, deleted(object, 10))
+}
+
+fn deleted(mut pod: Pod, grace_seconds: i64) -> Pod {
+    pod.metadata.deletion_timestamp = parse(json!("2026-01-01T00:00:00Z"));
+    pod.metadata.deletion_grace_period_seconds = Some(grace_seconds);
+    pod
 }
 
 /// The pod as the leader sends it back after a status update.
@@ -206,17 +219,11 @@ fn echo(pod: &Pod, message: &str) -> Arc<Pod> {
 
 #[tokio::test(start_paused = true)]
 async fn pod_update_does_not_restart_termination() {
-    let mut fixture = fixture(Arc::default());
-    let (object, ending) = ending();
-    fixture.manager.assign(&[Arc::new(object)]);
-    fixture.until("running", |fake, _| running(fake, "a") && running(fake, "s")).await;
-    {
-        let mut state = fixture.fake.state.lock();
-        state.exec_takes = Duration::from_secs(2);
-        state.stop_takes = Duration::from_secs(5);
-    }
+    let (mut fixture, ending) = ending().await;
+    fixture.fake.state.lock().exec_takes = Duration::from_secs(2);
+    fixture.fake.state.lock().stop_takes = Duration::from_secs(5);
     let begun = Instant::now();
-    fixture.manager.assign(&[Arc::new(ending.clone())]);
+    fixture.assign(&ending);
     fixture.until("in its hook", |fake, _| fake.state.lock().execs == 1).await;
     fixture.manager.assign(&[echo(&ending, "in its hook")]);
     fixture.until("stopping", |fake, _| fake.state.lock().stopped.len() == 1).await;
@@ -233,34 +240,21 @@ async fn pod_update_does_not_restart_termination() {
 
 #[tokio::test(start_paused = true)]
 async fn terminating_pod_honors_shortened_grace_period() {
-    let mut fixture = fixture(Arc::default());
-    let (object, mut ending) = ending();
-    fixture.manager.assign(&[Arc::new(object)]);
-    fixture.until("running", |fake, _| running(fake, "a") && running(fake, "s")).await;
+    let (mut fixture, ending) = ending().await;
     fixture.fake.state.lock().stop_takes = Duration::from_secs(1000);
-    ending.metadata.deletion_grace_period_seconds = Some(1000);
-    fixture.manager.assign(&[Arc::new(ending.clone())]);
+    fixture.assign(&deleted(ending.clone(), 1000));
     fixture.until("stopping", |fake, _| fake.state.lock().stopped.len() == 1).await;
-    ending.metadata.deletion_grace_period_seconds = Some(3);
-    fixture.manager.assign(&[Arc::new(ending)]);
+    fixture.assign(&deleted(ending, 3));
     fixture.until("gone", |fake, _| fake.records().is_empty()).await;
 }
 
 #[tokio::test]
 async fn restarted_agent_adopts_running_containers() {
-    let fake: Arc<Fake> = Arc::default();
-    fake.state.lock().records =
-        vec![record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 4)];
-    let before = fake.records();
-    let mut fixture = fixture(fake);
-    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
-    fixture
-        .until("told", |_, outbox| {
-            told(outbox).is_some_and(|(s, _)| {
-                s["containerStatuses"][0]["restartCount"] == 4 && s["phase"] == "Running"
-            })
-        })
-        .await;
+    let before = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 4)];
+    let mut fixture = fixture_with(&before);
+    fixture.assign(&pod("p", "Always", &["a"]));
+    let adopted = |s: &Value| s["containerStatuses"][0]["restartCount"] == 4;
+    fixture.until_status("told", |s| adopted(s) && s["phase"] == "Running").await;
     assert_eq!(fixture.fake.records(), before);
     assert!(fixture.fake.state.lock().stopped.is_empty());
 }
@@ -268,12 +262,12 @@ async fn restarted_agent_adopts_running_containers() {
 #[tokio::test]
 async fn stateful_and_job_pods_await_leader_confirmation() {
     for kind in ["StatefulSet", "Job"] {
-        let mut fixture = fixture(Arc::default());
+        let mut fixture = fixture();
         let mut object = pod("p", "Always", &["a"]);
         let owner = json!([{"apiVersion": "v1", "kind": kind, "name": "o", "uid": "o",
             "controller": true}]);
-        object.metadata.owner_references = serde_json::from_value(owner).unwrap();
-        fixture.manager.assign(&[Arc::new(object)]);
+        object.metadata.owner_references = parse(owner);
+        fixture.assign(&object);
         sync_pod(&mut fixture, false).await;
         sync_pod(&mut fixture, false).await;
         assert!(fixture.fake.records().is_empty(), "{kind}");
@@ -282,30 +276,30 @@ async fn stateful_and_job_pods_await_leader_confirmation() {
         let mut ended = record("p", Role::App, "a", 0);
         ended.state = RunState::Exited;
         fixture.fake.state.lock().records = vec![record("p", Role::Sandbox, "", 0), ended];
-        fixture.until("running", |fake, _| running(fake, "a")).await;
+        fixture.until_running(&["a"]).await;
         fixture.fake.state.lock().records.clear();
         sync_pod(&mut fixture, false).await;
         sync_pod(&mut fixture, false).await;
         assert!(fixture.fake.records().is_empty(), "{kind}");
         confirm(&fixture.objects, &[]);
-        fixture.until("started", |fake, _| running(fake, "a")).await;
+        fixture.until_running(&["a"]).await;
     }
 }
 
 #[tokio::test]
 async fn pod_keeps_ip_in_new_sandbox() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let mut old = pod("old", "Always", &["a"]);
-    old.status = serde_json::from_value(json!({"podIP": "10.1.0.2"})).unwrap();
+    old.status = parse(json!({"podIP": "10.1.0.2"}));
     let range = json!({"podCIDR": "10.1.0.0/24"});
     let node = json!({"kind": "Node", "metadata": {"name": "n"}, "spec": range});
     confirm(&fixture.objects, &[node, serde_json::to_value(&old).unwrap()]);
     // The new pod starts first, as can happen after a power loss.
     let new = Arc::new(pod("new", "Always", &["b"]));
     fixture.manager.assign(std::slice::from_ref(&new));
-    fixture.until("running", |fake, _| running(fake, "b")).await;
+    fixture.until_running(&["b"]).await;
     fixture.manager.assign(&[new, Arc::new(old)]);
-    fixture.until("running", |fake, _| running(fake, "a")).await;
+    fixture.until_running(&["a"]).await;
     let mut records = fixture.fake.records();
     records.retain(|record| record.role == Role::Sandbox);
     let addresses: Vec<_> =
@@ -315,23 +309,20 @@ async fn pod_keeps_ip_in_new_sandbox() {
 
 #[tokio::test]
 async fn restarts_crashed_container_with_backoff() {
-    let mut fixture = fixture(Arc::default());
-    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
-    fixture.until("running", |fake, _| running(fake, "a")).await;
+    let mut fixture = fixture();
+    fixture.assign(&pod("p", "Always", &["a"]));
+    fixture.until_running(&["a"]).await;
     let mut seen: Vec<Value> = Vec::new();
     for restarts in [1, 2, 3] {
         fixture.fake.exit("a", 2 + restarts);
-        fixture
-            .until("running again", |_, outbox| {
-                let Some((status, _)) = told(outbox) else { return false };
-                let status = &status["containerStatuses"][0];
-                let (state, last) = (&status["state"], &status["lastState"]);
-                let (code, reason) =
-                    (&state["terminated"]["exitCode"], &state["waiting"]["reason"]);
-                seen.push(json!([code, reason, last["terminated"]["exitCode"]]));
-                status["restartCount"] == restarts && state["running"].is_object()
-            })
-            .await;
+        let restarted = |status: &Value| {
+            let status = &status["containerStatuses"][0];
+            let (state, last) = (&status["state"], &status["lastState"]);
+            let (code, reason) = (&state["terminated"]["exitCode"], &state["waiting"]["reason"]);
+            seen.push(json!([code, reason, last["terminated"]["exitCode"]]));
+            status["restartCount"] == restarts && state["running"].is_object()
+        };
+        fixture.until_status("running again", restarted).await;
     }
     seen.dedup();
     seen.retain(|one| !(one[0].is_null() && one[2].is_null()));
@@ -352,26 +343,23 @@ async fn restarts_crashed_container_with_backoff() {
 
 #[tokio::test]
 async fn removes_orphans_only_on_request() {
-    let fake: Arc<Fake> = Arc::default();
-    fake.state.lock().records = vec![
+    let mut fixture = fixture_with(&[
         record("mine", Role::Sandbox, "", 0),
         record("mine", Role::App, "a", 0),
         record("orphan", Role::Sandbox, "", 0),
         record("orphan", Role::App, "b", 0),
-    ];
-    let mut fixture = fixture(fake);
-    fixture.manager.assign(&[Arc::new(pod("mine", "Always", &["a"]))]);
+    ]);
+    fixture.assign(&pod("mine", "Always", &["a"]));
     fixture.until("adopted", |_, outbox| told(outbox).is_some()).await;
     assert_eq!(fixture.fake.records().len(), 4, "nobody said that the orphan may go");
-    let records = fixture.fake.records();
-    fixture.manager.remove_orphans(&records);
+    fixture.manager.remove_orphans(&fixture.fake.records());
     fixture.until("removed", |fake, _| fake.records().len() == 2).await;
     assert!(fixture.fake.records().iter().all(|r| r.pod.uid == "mine"));
 }
 
 #[tokio::test]
 async fn removes_orphaned_pod_directory() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let left = fixture.folder.path().join("pods/gone");
     std::fs::create_dir_all(left.join("volumes")).unwrap();
     fixture.manager.remove_orphans(&[]);
@@ -380,14 +368,11 @@ async fn removes_orphaned_pod_directory() {
 
 #[tokio::test]
 async fn retries_failed_directory_cleanup() {
-    let fake: Arc<Fake> = Arc::default();
-    fake.state.lock().records = vec![record("orphan", Role::App, "a", 0)];
-    let mut fixture = fixture(fake);
+    let mut fixture = fixture_with(&[record("orphan", Role::App, "a", 0)]);
     // With a file in place of `pods/`, removing the pod's directory fails.
     let pods = fixture.folder.path().join("pods");
     std::fs::write(&pods, []).unwrap();
-    let records = fixture.fake.records();
-    fixture.manager.remove_orphans(&records);
+    fixture.manager.remove_orphans(&fixture.fake.records());
     fixture.until("removed", |fake, _| fake.records().is_empty()).await;
     // The worker keeps retrying.
     sync_pod(&mut fixture, false).await;
@@ -403,37 +388,30 @@ async fn retries_failed_directory_cleanup() {
 
 #[tokio::test]
 async fn containers_survive_runtime_outage() {
-    let mut fixture = fixture(Arc::default());
-    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
-    fixture.until("running", |fake, _| running(fake, "a")).await;
+    let mut fixture = fixture();
+    fixture.assign(&pod("p", "Always", &["a"]));
+    fixture.until_running(&["a"]).await;
     let before = fixture.fake.records();
     sync_pod(&mut fixture, true).await;
     sync_pod(&mut fixture, false).await;
-    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
+    fixture.assign(&pod("p", "Always", &["a"]));
     sync_pod(&mut fixture, false).await;
     assert_eq!(fixture.fake.records(), before);
 }
 
 #[tokio::test]
 async fn reports_and_retries_failed_image_pull() {
-    let fake: Arc<Fake> = Arc::default();
-    fake.state.lock().missing_images.insert("img:1".into());
-    let mut fixture = fixture(fake);
-    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
+    let mut fixture = fixture();
+    fixture.fake.state.lock().missing_images.insert("img:1".into());
+    fixture.assign(&pod("p", "Always", &["a"]));
     let mut seen = Vec::new();
-    fixture
-        .until("backing off", |_, outbox| {
-            let Some((status, _)) = told(outbox) else { return false };
-            let waiting = status["containerStatuses"][0]["state"]["waiting"].clone();
-            let reason = waiting["reason"].as_str().unwrap_or_default().to_owned();
-            if seen.last() != Some(&reason) {
-                seen.push(reason.clone());
-            }
-            reason == "ImagePullBackOff"
-                && waiting["message"].as_str().unwrap_or_default().contains("img:1")
-        })
-        .await;
-    assert!(seen.contains(&"ErrImagePull".to_owned()), "{seen:?}");
+    let backs_off = |status: &Value| {
+        let waiting = &status["containerStatuses"][0]["state"]["waiting"];
+        seen.push(waiting["reason"].clone());
+        waiting["reason"] == "ImagePullBackOff" && waiting["message"].to_string().contains("img:1")
+    };
+    fixture.until_status("backing off", backs_off).await;
+    assert!(seen.contains(&json!("ErrImagePull")), "{seen:?}");
     fixture.fake.state.lock().missing_images.clear();
-    fixture.until("running", |fake, _| running(fake, "a")).await;
+    fixture.until_running(&["a"]).await;
 }

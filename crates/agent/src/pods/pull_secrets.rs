@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use quorate_assignments::lookup::Lookup;
+use quorate_assignments::SharedLookup;
 use quorate_runtime::Credentials;
 use quorate_runtime::docker::auth_config::{field, user};
 use quorate_runtime::docker::spec::{HUB, registry_host, split_reference};
@@ -22,7 +22,7 @@ pub struct PullSecrets {
 
 /// Searches the pod's `imagePullSecrets`.
 #[must_use]
-pub fn find(pod: &Pod, image: &str, lookup: &dyn Lookup) -> PullSecrets {
+pub fn find(pod: &Pod, image: &str, lookup: &SharedLookup) -> PullSecrets {
     let (registry, path) = registry_of(image);
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let secrets = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());

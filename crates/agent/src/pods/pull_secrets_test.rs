@@ -1,40 +1,31 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use k8s_openapi::ByteString;
-use quorate_assignments::{Assignments, SharedLookup};
-use quorate_proto::v1;
 use serde_json::json;
 
 use super::*;
+use crate::pods::fake::{lookup, parse};
 
 /// Runs `find` for a pod that lists these Secrets and one that does not exist.
 fn search(image: &str, secrets: &[(&str, Value)]) -> PullSecrets {
-    let mut all = Assignments::default();
     let names: Vec<String> = (0..=secrets.len()).map(|number| number.to_string()).collect();
     let set = secrets.iter().zip(&names).map(|((key, content), name)| {
         let data = BTreeMap::from([(*key, ByteString(content.to_string().into_bytes()))]);
         let metadata = json!({"name": name, "namespace": "d"});
-        let secret = json!({"kind": "Secret", "metadata": metadata, "data": data});
-        v1::Object { json: secret.to_string().into_bytes().into(), ..Default::default() }
+        json!({"kind": "Secret", "metadata": metadata, "data": data})
     });
-    let message = v1::Assignments { term: 1, set: set.collect(), ..Default::default() };
-    all.apply(message).unwrap();
+    let lookup = lookup(&set.collect::<Vec<_>>());
     let names: Vec<Value> = names.iter().rev().map(|name| json!({"name": name})).collect();
     let pod = json!({"metadata": {"name": "p", "namespace": "d"},
         "spec": {"containers": [], "imagePullSecrets": names}});
-    let lookup = SharedLookup(Arc::new(parking_lot::RwLock::new(all)));
-    find(&serde_json::from_value(pod).unwrap(), image, &lookup)
+    find(&parse(pod), image, &lookup)
 }
 
 fn users(image: &str, secrets: &[(&str, Value)]) -> Vec<String> {
-    search(image, secrets)
-        .credentials
-        .into_iter()
-        .map(|one| format!("{}:{} {}", one.username, one.password, one.registry))
-        .collect()
+    let found = search(image, secrets).credentials;
+    found.iter().map(|one| format!("{}:{} {}", one.username, one.password, one.registry)).collect()
 }
 
 fn config(place: &str) -> (&'static str, Value) {

@@ -66,9 +66,8 @@ impl Connections {
     fn master(&self, url: &str) -> Arc<Master> {
         let mut masters = self.masters.lock();
         let fresh = || {
-            let slots = (0..self.nodes.div_ceil(NODES_PER_CONNECTION).max(1))
-                .map(|_| Arc::default())
-                .collect();
+            let count = self.nodes.div_ceil(NODES_PER_CONNECTION).max(1);
+            let slots = (0..count).map(|_| Arc::default()).collect();
             Arc::new(Master { slots, beat: Arc::new(Semaphore::new(1)) })
         };
         Arc::clone(masters.entry(url.to_owned()).or_insert_with(fresh))

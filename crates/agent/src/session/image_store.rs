@@ -63,15 +63,14 @@ async fn run_backup_task(
 ) -> Result<v1::ImageStoreReply, StreamError> {
     // The parser's error is dropped, because it may quote the task's credentials.
     let task = serde_json::from_slice(json).map_err(|_| unknown_kind())?;
-    let failed = |message| StreamError { reason: "Failed", message };
     let keep_alive = async {
         while tokio::time::timeout(KEEPALIVE_INTERVAL, input.next()).await.is_err() {
             sink.send(Out::Stdout(bytes::Bytes::new())).await;
         }
     };
     tokio::select! {
-        result = Box::pin(backup::run(store, task)) => result.map_err(|e| failed(e.to_string())),
-        () = keep_alive => Err(failed("the leader has disconnected".to_owned())),
+        result = Box::pin(backup::run(store, task)) => result.map_err(StreamError::failed),
+        () = keep_alive => Err(StreamError::failed("the leader has disconnected")),
     }
 }
 

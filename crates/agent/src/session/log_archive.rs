@@ -15,9 +15,7 @@ pub(super) async fn serve(
     sink: &Sink,
 ) -> Result<(), StreamError> {
     if let Some(archive) = archive {
-        let answer = archive.answer(query).await;
-        let answer =
-            answer.map_err(|e| StreamError { reason: "Failed", message: e.to_string() })?;
+        let answer = archive.answer(query).await.map_err(StreamError::failed)?;
         sink.bytes(Output::Stdout, answer).await;
     }
     sink.send(v1::output::Data::Exit(v1::Exit { code: 0 })).await;

@@ -43,16 +43,15 @@ pub(super) async fn serve(
 
 async fn send(root: Option<PathBuf>, path: PathBuf, sink: &Sink) -> io::Result<()> {
     let root = root.ok_or(ErrorKind::NotFound)?;
-    let opened = quorate_host::spawn_blocking(move || open(&root, &path));
-    let mut content = opened.await.map_err(io::Error::other)??;
+    let mut content = quorate_host::blocking_io(move || open(&root, &path)).await?;
     loop {
-        let read = quorate_host::spawn_blocking(move || {
+        let read = quorate_host::blocking_io(move || {
             let mut chunk = vec![0_u8; CHUNK_BYTES];
             let length = content.read(&mut chunk)?;
             chunk.truncate(length);
-            io::Result::Ok((content, chunk))
+            Ok((content, chunk))
         });
-        let (rest, chunk) = read.await.map_err(io::Error::other)??;
+        let (rest, chunk) = read.await?;
         if chunk.is_empty() || !sink.bytes(Output::Stdout, Bytes::from(chunk)).await {
             return Ok(());
         }

@@ -20,8 +20,8 @@ use quorate_proto::v1::nodes_client::NodesClient;
 use quorate_proto::v1::output::Data as Out;
 use quorate_proto::v1::stream_request::Kind;
 use quorate_runtime::{
-    Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, RunState,
-    Runtime, RuntimeError,
+    Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, Runtime,
+    RuntimeError,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
@@ -71,6 +71,10 @@ pub(super) struct StreamError {
 impl StreamError {
     fn not_found(message: String) -> Self {
         Self { reason: "NotFound", message }
+    }
+
+    pub(super) fn failed(cause: impl std::fmt::Display) -> Self {
+        Self { reason: "Failed", message: cause.to_string() }
     }
 
     fn bad_request(message: String) -> Self {
@@ -209,7 +213,10 @@ async fn dispatch(
 ) -> Result<(), StreamError> {
     let pod = pod.filter(|pod| pod.metadata.uid.as_deref() == Some(&request.uid));
     let pod = pod.ok_or_else(|| {
-        gone(format!("pod \"{}\" is not on its node yet, or was removed", request.pod))
+        StreamError::not_found(format!(
+            "pod \"{}\" is not on its node yet, or was removed",
+            request.pod
+        ))
     })?;
     let records = runtime.list(Some(&request.uid)).await?;
     match request.kind {
@@ -239,15 +246,7 @@ async fn dispatch(
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
-        Some(
-            Kind::NodeRead(_)
-            | Kind::ImageStore(_)
-            | Kind::VolumeBackup(_)
-            | Kind::Fault(_)
-            | Kind::Restart(_)
-            | Kind::LogArchive(_),
-        )
-        | None => Err(unknown_kind()),
+        _ => Err(unknown_kind()),
     }
 }
 
@@ -266,14 +265,9 @@ async fn read_node(
     }
     let endpoint = Endpoint::of(options).ok_or_else(unknown_kind)?;
     // Never return "NotFound", which masters of 0.4 take for an agent that is too old.
-    let failed = |error: RuntimeError| StreamError { reason: "Failed", message: error.to_string() };
-    let body = stats.read(endpoint).await.map_err(failed)?;
+    let body = stats.read(endpoint).await.map_err(StreamError::failed)?;
     sink.bytes(Output::Stdout, Bytes::from(body)).await;
     Ok(())
-}
-
-fn gone(message: String) -> StreamError {
-    StreamError::not_found(message)
 }
 
 /// Discards input until the client disconnects.
@@ -319,10 +313,9 @@ async fn exec(
             tokio::time::sleep(EXIT_POLL_INTERVAL).await;
         }
     });
-    let code = code.await.map_err(|_| StreamError {
-        reason: "Failed",
-        message: "the command closed its output but is still running".into(),
-    })??;
+    let still_running =
+        |_| StreamError::failed("the command closed its output but is still running");
+    let code = code.await.map_err(still_running)??;
     sink.send(Out::Exit(v1::Exit { code })).await;
     Ok(())
 }
@@ -400,22 +393,18 @@ async fn port_forward(
 ) -> Result<(), StreamError> {
     let sandbox = records
         .iter()
-        .filter(|r| r.role == Role::Sandbox && r.state == RunState::Running)
+        .filter(|r| r.role == Role::Sandbox && r.is_running())
         .max_by_key(|r| r.attempt)
-        .ok_or_else(|| gone("the pod sandbox is not running".into()))?;
+        .ok_or_else(|| StreamError::not_found("the pod sandbox is not running".into()))?;
     let port = u16::try_from(port).unwrap_or_default();
     let (mut reader, mut writer) = tokio::io::split(runtime.connect(&sandbox.id, port).await?);
     let upwards = async {
         let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
         loop {
             buffer.reserve(CHUNK_BYTES);
-            match reader.read_buf(&mut buffer).await {
-                Ok(0) => return Ok(()),
-                Ok(_) if !sink.bytes(Output::Stdout, buffer.split().freeze()).await => {
-                    return Ok(());
-                }
-                Ok(_) => {}
-                Err(e) => return Err(StreamError { reason: "Failed", message: e.to_string() }),
+            let count = reader.read_buf(&mut buffer).await.map_err(StreamError::failed)?;
+            if count == 0 || !sink.bytes(Output::Stdout, buffer.split().freeze()).await {
+                return Ok::<_, StreamError>(());
             }
         }
     };
@@ -450,7 +439,8 @@ async fn logs(
     })?;
     let query = log_query(options)?;
     let mut pieces = runtime.logs(&record.id, &query).await?.ready_chunks(64);
-    let mut left = if options.limit_bytes == 0 { usize::MAX } else { clamp(options.limit_bytes) };
+    let limit = usize::try_from(options.limit_bytes).ok().filter(|bytes| *bytes > 0);
+    let mut left = limit.unwrap_or(usize::MAX);
     while let Some(group) = pieces.next().await {
         let mut data = BytesMut::new();
         let mut failure = None;
@@ -478,17 +468,11 @@ async fn logs(
 fn log_query(options: &v1::LogOptions) -> Result<LogQuery, StreamError> {
     let ago = i64::try_from(options.since_seconds).unwrap_or(i64::MAX);
     let ago = (ago > 0).then(|| quorate_objects::time::timestamp().as_second().saturating_sub(ago));
-    let time = if options.since_time.is_empty() {
-        None
-    } else {
-        let time: Timestamp = options.since_time.parse().map_err(|_| {
-            StreamError::bad_request(format!(
-                "sinceTime {:?} is not a valid RFC 3339 time",
-                options.since_time
-            ))
-        })?;
-        Some(time.as_second())
-    };
+    let text = &options.since_time;
+    let time = (!text.is_empty()).then(|| text.parse().map(Timestamp::as_second)).transpose();
+    let time = time.map_err(|_| {
+        StreamError::bad_request(format!("sinceTime {text:?} is not a valid RFC 3339 time"))
+    })?;
     let without = match options.stream.as_str() {
         "" | "All" => None,
         "Stdout" => Some(Output::Stderr),
@@ -507,13 +491,11 @@ fn log_query(options: &v1::LogOptions) -> Result<LogQuery, StreamError> {
     })
 }
 
-fn clamp(bytes: u64) -> usize {
-    usize::try_from(bytes).unwrap_or(usize::MAX)
-}
-
 /// Validates a container name. An empty name selects the pod's only container.
 fn known<'a>(pod: &'a Pod, name: &str) -> Result<&'a str, StreamError> {
-    let Some(spec) = &pod.spec else { return Err(gone("the pod has no spec".into())) };
+    let Some(spec) = &pod.spec else {
+        return Err(StreamError::not_found("the pod has no spec".into()));
+    };
     let main = spec.containers.iter().map(|c| c.name.as_str());
     let init = spec.init_containers.iter().flatten().map(|c| c.name.as_str());
     let ephemeral = spec.ephemeral_containers.iter().flatten().map(|c| c.name.as_str());
@@ -530,7 +512,9 @@ fn known<'a>(pod: &'a Pod, name: &str) -> Result<&'a str, StreamError> {
             "a container name must be given for pod \"{pod}\", choose one of: [{choices}]"
         ))
     } else {
-        gone(format!("container \"{name}\" is not in pod \"{pod}\", choose one of: [{choices}]"))
+        StreamError::not_found(format!(
+            "container \"{name}\" is not in pod \"{pod}\", choose one of: [{choices}]"
+        ))
     })
 }
 
@@ -543,7 +527,7 @@ fn running<'a>(
     let name = known(pod, name)?;
     let record = find(records, name, false);
     record
-        .filter(|record| record.state == RunState::Running)
+        .filter(|record| record.is_running())
         .ok_or_else(|| StreamError::bad_request(format!("container \"{name}\" is not running")))
 }
 

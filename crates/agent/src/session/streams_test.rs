@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use super::*;
+use crate::pods::fake::{exited, pod, record};
 
 #[test]
 fn converts_log_options_to_query() {
@@ -29,10 +30,8 @@ fn log_option_errors_quote_invalid_value() {
 
 #[test]
 fn exec_requires_running_container_of_pod() {
-    let pod = crate::pods::fake::pod("p", "Always", &["a", "b"]);
-    let mut ended = crate::pods::fake::record("p", Role::App, "b", 0);
-    ended.state = RunState::Exited;
-    let records = [crate::pods::fake::record("p", Role::App, "a", 0), ended];
+    let pod = pod("p", "Always", &["a", "b"]);
+    let records = [record("p", Role::App, "a", 0), exited(Role::App, "b", 0, 0)];
     assert_eq!(running(&pod, &records, "a").ok().unwrap().container, "a");
     assert_eq!(running(&pod, &records, "b").err().unwrap().reason, "BadRequest");
     assert_eq!(running(&pod, &records, "c").err().unwrap().reason, "NotFound");

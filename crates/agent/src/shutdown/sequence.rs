@@ -9,7 +9,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_csi::Scope;
 use quorate_objects::pod::{self, NODE_UNAVAILABLE, REPLACING};
-use quorate_runtime::{ContainerInfo, RunState};
+use quorate_runtime::ContainerInfo;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
@@ -127,7 +127,7 @@ async fn has_stopped(
     deadline: Instant,
     selected: impl Fn(&ContainerInfo) -> bool,
 ) -> bool {
-    let runs = |record: &ContainerInfo| record.state == RunState::Running && selected(record);
+    let runs = |record: &ContainerInfo| record.is_running() && selected(record);
     let stopped = async {
         while !context.runtime.list(None).await.is_ok_and(|all| !all.iter().any(runs)) {
             sleep(POLL_INTERVAL).await;

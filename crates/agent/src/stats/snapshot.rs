@@ -147,7 +147,7 @@ pub async fn take(context: &Arc<Context>, detail: Detail) -> Result<Snapshot, Ru
 pub fn of_records(records: Vec<ContainerInfo>) -> Snapshot {
     let states = records.iter().map(|record| record.state).collect();
     let mut pods: BTreeMap<PodRef, PodStats> = BTreeMap::new();
-    for record in records.into_iter().filter(|record| record.state == RunState::Running) {
+    for record in records.into_iter().filter(|record| record.is_running()) {
         let pod = pods.entry(record.pod.clone()).or_insert_with(|| PodStats {
             pod: record.pod.clone(),
             sandbox: None,

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use quorate_resources::{CgroupUsage, MachineUsage};
-use quorate_runtime::{Role, RunState};
+use quorate_runtime::Role;
 use serde_json::json;
 
 use super::*;
 use crate::metrics::AgentMetrics;
-use crate::pods::fake::record;
+use crate::pods::fake::{exited, record};
 
 const NET_DEV: &str = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes packets\n\
     lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n\
@@ -18,8 +18,7 @@ const NET_DEV: &str = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes
 /// A snapshot of pod `p`: container `a` is read from its cgroup, `b` is sampled by the runtime, and
 /// `init` has exited.
 fn measured(cpu_nanos: u64) -> Snapshot {
-    let mut ended = record("p", Role::Init, "init", 0);
-    ended.state = RunState::Exited;
+    let ended = exited(Role::Init, "init", 0, 0);
     let mut limited = record("p", Role::App, "a", 0);
     limited.resources.cpu.quota = Some(50_000);
     let sandbox = record("p", Role::Sandbox, "", 0);

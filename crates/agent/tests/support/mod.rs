@@ -40,6 +40,11 @@ pub fn docker(arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
+pub fn is_running(status: &Value) -> bool {
+    let ready = |c: &Value| c["type"] == "Ready" && c["status"] == "True";
+    status["phase"] == "Running" && status["conditions"].as_array().unwrap().iter().any(ready)
+}
+
 /// Builds a busybox-only image locally, without a registry.
 pub fn build_image() {
     let folder = tempfile::tempdir().unwrap();
@@ -277,12 +282,8 @@ impl Cluster {
     }
 
     pub fn start_agent(&mut self) {
-        let mut options = AgentOptions::new(
-            "n1",
-            vec![self.url.clone()],
-            self.folder.path().to_owned(),
-            "127.0.1.9".parse().unwrap(),
-        );
+        let (masters, folder) = (vec![self.url.clone()], self.folder().to_owned());
+        let mut options = AgentOptions::new("n1", masters, folder, [127, 0, 1, 9].into());
         options.log_dir = self.folder.path().join("log");
         let cancel = CancellationToken::new();
         let task = tokio::spawn(quorate_agent::run(options, cancel.clone()));
@@ -324,11 +325,8 @@ impl Cluster {
     /// Waits for the agent to exit on its own, and returns its error.
     pub async fn agent_error(&mut self) -> AgentError {
         let (_cancel, task) = self.agent.take().unwrap();
-        tokio::time::timeout(TEST_TIMEOUT, task)
-            .await
-            .expect("the agent runs on")
-            .unwrap()
-            .unwrap_err()
+        let ended = tokio::time::timeout(TEST_TIMEOUT, task).await.expect("the agent runs on");
+        ended.unwrap().unwrap_err()
     }
 
     /// Number of session attempts by the agent.
@@ -409,13 +407,19 @@ impl Cluster {
         found
     }
 
+    pub async fn running(&self, pod: &str) -> Value {
+        self.status(pod, "running", |status, _| is_running(status)).await
+    }
+
+    pub async fn waiting(&self, pod: &str, container: usize, reason: &str) -> Value {
+        let waits = |one: &Value| one["state"]["waiting"]["reason"] == reason;
+        self.status(pod, reason, |status, _| waits(&status["containerStatuses"][container])).await
+    }
+
     /// Reads a pod's entire log.
     pub async fn log(&self, pod: &str, options: v1::LogOptions) -> Result<String, String> {
-        {
-            let mut heard = self.heard.lock();
-            heard.log.clear();
-            heard.log_end = None;
-        }
+        self.heard.lock().log.clear();
+        self.heard.lock().log_end = None;
         let request = v1::StreamRequest {
             id: 1,
             namespace: "default".into(),
@@ -436,10 +440,8 @@ impl Cluster {
     /// Ids of the cluster's containers, running or not.
     pub fn containers(&self) -> Vec<String> {
         let filter = format!("label=quorate.dev/cluster={}", self.id);
-        docker(&["ps", "-aq", "--no-trunc", "--filter", &filter])
-            .lines()
-            .map(str::to_owned)
-            .collect()
+        let listed = docker(&["ps", "-aq", "--no-trunc", "--filter", &filter]);
+        listed.lines().map(str::to_owned).collect()
     }
 
     pub async fn until_containers(&self, count: usize) {
@@ -472,16 +474,14 @@ impl Drop for Cluster {
 /// A pod whose containers each run a shell script. `name` is also its uid, from which containers get
 /// their names, so no two tests may use the same.
 pub fn pod(name: &str, policy: &str, scripts: &[(&str, &str)]) -> Value {
-    let containers: Vec<Value> = scripts
-        .iter()
-        .map(|(name, script)| {
-            json!({
-                "name": name, "image": IMAGE, "imagePullPolicy": "Never",
-                "command": ["/bin/sh", "-c", script],
-                "volumeMounts": [{"name": "shared", "mountPath": "/shared"}],
-            })
+    let container = |(name, script): &(&str, &str)| {
+        json!({
+            "name": name, "image": IMAGE, "imagePullPolicy": "Never",
+            "command": ["/bin/sh", "-c", script],
+            "volumeMounts": [{"name": "shared", "mountPath": "/shared"}],
         })
-        .collect();
+    };
+    let containers: Vec<Value> = scripts.iter().map(container).collect();
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": name, "namespace": "default", "uid": name},

@@ -25,6 +25,11 @@ fn message(term: u64, full: bool, set: Vec<v1::Object>) -> v1::Assignments {
     v1::Assignments { term, revision: 1, full, set, ..v1::Assignments::default() }
 }
 
+fn removal(v1::Object { kind, namespace, name, uid, .. }: v1::Object) -> v1::Assignments {
+    let removed = vec![v1::ObjectKey { kind, namespace, name, uid }];
+    v1::Assignments { removed, ..message(1, false, Vec::new()) }
+}
+
 fn uids(all: &Assignments) -> Vec<String> {
     all.pods().filter_map(|p| p.metadata.uid.clone()).collect()
 }
@@ -61,9 +66,7 @@ fn slice_change_names_its_old_and_new_service() {
     assert_eq!(changed(message(1, true, vec![slice("a")])), ["a"]);
     assert!(changed(message(1, false, vec![slice("a")])).is_empty());
     assert_eq!(changed(message(1, false, vec![slice("b")])), ["a", "b"]);
-    let v1::Object { kind, namespace, name, uid, .. } = slice("b");
-    let removed = vec![v1::ObjectKey { kind, namespace, name, uid }];
-    assert_eq!(changed(v1::Assignments { removed, ..message(1, false, Vec::new()) }), ["b"]);
+    assert_eq!(changed(removal(slice("b"))), ["b"]);
 }
 
 #[test]
@@ -114,12 +117,9 @@ fn rejects_older_term_even_after_restart() {
 fn listing_cached_objects_does_not_adopt_term() {
     let mut all = Assignments::default();
     let mut pod = object("Pod", "a", "1");
-    pod.json = serde_json::to_vec(&json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": "a", "namespace": "d", "uid": "1", "resourceVersion": "7"},
-    }))
-    .unwrap()
-    .into();
+    let json = json!({"apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": "a", "namespace": "d", "uid": "1", "resourceVersion": "7"}});
+    pod.json = json.to_string().into();
     all.apply(message(3, true, vec![pod])).unwrap();
     let holding = all.holding(5).unwrap();
     let held = v1::Held {
@@ -169,20 +169,10 @@ fn oversized_cache_listing_is_not_sent() {
 fn stale_removal_spares_recreated_pod() {
     let mut all = Assignments::default();
     all.apply(message(1, true, vec![object("Pod", "a", "1")])).unwrap();
-    let mut change = message(1, false, vec![object("Pod", "a", "2")]);
-    let key = |uid: &str| v1::ObjectKey {
-        kind: Some(v1::KindRef { api_version: "v1".into(), kind: "Pod".into() }),
-        namespace: "d".into(),
-        name: "a".into(),
-        uid: uid.into(),
-    };
-    all.apply(std::mem::take(&mut change)).unwrap();
-    (change.term, change.revision) = (1, 1);
-    change.removed = vec![key("1")];
-    all.apply(change.clone()).unwrap();
+    all.apply(message(1, false, vec![object("Pod", "a", "2")])).unwrap();
+    all.apply(removal(object("Pod", "a", "1"))).unwrap();
     assert_eq!(uids(&all), ["2"]);
-    change.removed = vec![key("2")];
-    assert!(all.apply(change).unwrap().pods);
+    assert!(all.apply(removal(object("Pod", "a", "2"))).unwrap().pods);
     assert!(uids(&all).is_empty());
 }
 

@@ -5,7 +5,6 @@
 mod change;
 pub mod fence;
 mod holding;
-pub mod lookup;
 pub mod policies;
 mod record;
 mod secrets;
@@ -32,7 +31,6 @@ use tracing::{error, warn};
 
 pub use self::change::{Change, service_of};
 use self::fence::{Fence, Rejection};
-use self::lookup::Lookup;
 use self::policies::Policies;
 use self::record::Record;
 use self::secrets::SecretId;
@@ -67,6 +65,10 @@ struct CachedObject<T> {
     typed: Arc<T>,
     /// Shared, because every save copies all objects while it holds the lock.
     record: Arc<Record>,
+}
+
+fn find<T>(map: &BTreeMap<Key, CachedObject<T>>, namespace: &str, name: &str) -> Option<Arc<T>> {
+    map.get(&(namespace.to_owned(), name.to_owned())).map(|held| held.typed.clone())
 }
 
 /// All objects that this node needs.
@@ -197,16 +199,10 @@ impl Assignments {
             self.lost_secrets.clear();
             change.configs = true;
         }
-        let keep: Option<BTreeSet<(String, Key)>> = message.full.then(|| {
-            let kind = |o: &v1::Object| o.kind.as_ref().map(|k| k.kind.clone());
-            message
-                .set
-                .iter()
-                .map(|o| (kind(o).unwrap_or_default(), (o.namespace.clone(), o.name.clone())))
-                .collect()
-        });
-        if let Some(keep) = keep {
-            self.retain(&keep, &mut change);
+        if message.full {
+            let kind = |o: &v1::Object| o.kind.as_ref().map(|k| k.kind.clone()).unwrap_or_default();
+            let keep = message.set.iter().map(|o| (kind(o), (o.namespace.clone(), o.name.clone())));
+            self.retain(&keep.collect(), &mut change);
         }
         let routes = message.routes.into_iter().filter_map(|encoded| {
             let route = <v1::NodeRoute as prost::Message>::decode(encoded);
@@ -320,16 +316,10 @@ impl Assignments {
 
     fn put(&mut self, record: Record, change: &mut Change) {
         fn decode<T: DeserializeOwned>(record: Record) -> Option<CachedObject<T>> {
-            match serde_json::from_slice(record.json()) {
-                Ok(typed) => {
-                    Some(CachedObject { typed: Arc::new(typed), record: Arc::new(record) })
-                }
-                Err(error) => {
-                    let name = &record.header.metadata.name;
-                    warn!(%error, name, "failed to decode assigned object");
-                    None
-                }
-            }
+            let name = &record.header.metadata.name;
+            let typed = serde_json::from_slice(record.json())
+                .inspect_err(|error| warn!(%error, name, "failed to decode assigned object"));
+            Some(CachedObject { typed: Arc::new(typed.ok()?), record: Arc::new(record) })
         }
         fn insert<T: DeserializeOwned>(
             map: &mut BTreeMap<Key, CachedObject<T>>,
@@ -394,8 +384,7 @@ impl Assignments {
 
     #[must_use]
     pub fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
-        let key = (namespace.to_owned(), name.to_owned());
-        self.pods.get(&key).map(|held| held.typed.clone())
+        find(&self.pods, namespace, name)
     }
 
     #[must_use]
@@ -405,12 +394,12 @@ impl Assignments {
 
     #[must_use]
     pub fn csi_driver(&self, name: &str) -> Option<Arc<CSIDriver>> {
-        self.csi_drivers.get(&(String::new(), name.to_owned())).map(|held| held.typed.clone())
+        find(&self.csi_drivers, "", name)
     }
 
     #[must_use]
     pub fn volume_attachment(&self, name: &str) -> Option<Arc<VolumeAttachment>> {
-        self.attachments.get(&(String::new(), name.to_owned())).map(|held| held.typed.clone())
+        find(&self.attachments, "", name)
     }
 
     /// The node's pod CIDR, once it has been allocated.
@@ -473,31 +462,27 @@ impl Assignments {
 /// Assignments shared between tasks; the lock is held only for a lookup.
 pub type SharedAssignments = Arc<parking_lot::RwLock<Assignments>>;
 
-/// A [`Lookup`] backed by the shared assignments.
+/// Resolves a pod's references to other objects.
 pub struct SharedLookup(pub SharedAssignments);
 
-impl Lookup for SharedLookup {
-    fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>> {
-        let key = (namespace.to_owned(), name.to_owned());
-        self.0.read().config_maps.get(&key).map(|held| held.typed.clone())
+impl SharedLookup {
+    pub fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>> {
+        find(&self.0.read().config_maps, namespace, name)
     }
 
-    fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>> {
-        let key = (namespace.to_owned(), name.to_owned());
-        self.0.read().secrets.get(&key).map(|held| held.typed.clone())
+    pub fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>> {
+        find(&self.0.read().secrets, namespace, name)
     }
 
-    fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
-        let key = (namespace.to_owned(), name.to_owned());
-        self.0.read().claims.get(&key).map(|held| held.typed.clone())
+    pub fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
+        find(&self.0.read().claims, namespace, name)
     }
 
-    fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
-        let key = (String::new(), name.to_owned());
-        self.0.read().volumes.get(&key).map(|held| held.typed.clone())
+    pub fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
+        find(&self.0.read().volumes, "", name)
     }
 
-    fn services(&self, namespace: &str) -> Vec<Service> {
+    pub fn services(&self, namespace: &str) -> Vec<Service> {
         let all = self.0.read();
         let own = all.services.iter().filter(|((ns, _), _)| ns == namespace);
         own.map(|(_, held)| held.typed.as_ref().clone()).collect()

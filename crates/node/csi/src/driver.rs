@@ -54,10 +54,7 @@ impl DriverInfo {
         }
         for (key, value) in &self.topology {
             if names::label_key(key).is_err() || names::label_value(value).is_err() {
-                return Err(PluginError::TopologyLabel {
-                    key: key.to_owned(),
-                    value: value.to_owned(),
-                });
+                return Err(PluginError::TopologyLabel { key: key.into(), value: value.into() });
             }
         }
         Ok(())
@@ -89,9 +86,8 @@ pub(super) struct Driver {
 impl Driver {
     /// Asks the driver at `socket` for its node's identity and its capabilities.
     pub async fn describe(name: String, socket: PathBuf) -> Result<Self, CsiError> {
-        let get_info = |channel: Channel| async move {
-            NodeClient::new(channel).node_get_info(pb::NodeGetInfoRequest {}).await
-        };
+        let get_info =
+            |channel| async move { client(channel).node_get_info(pb::NodeGetInfoRequest {}).await };
         let node = call(&socket, "NodeGetInfo", OPERATION_TIMEOUT, get_info).await?;
         let info = DriverInfo {
             name,
@@ -100,8 +96,8 @@ impl Driver {
             topology: node.accessible_topology.unwrap_or_default().segments.into_iter().collect(),
         };
         info.check()?;
-        let list = |channel: Channel| async move {
-            NodeClient::new(channel).node_get_capabilities(pb::NodeGetCapabilitiesRequest {}).await
+        let list = |channel| async move {
+            client(channel).node_get_capabilities(pb::NodeGetCapabilitiesRequest {}).await
         };
         let listed = call(&socket, "NodeGetCapabilities", QUERY_TIMEOUT, list).await?;
         let types = listed.capabilities.into_iter().filter_map(|capability| capability.r#type);
@@ -128,9 +124,7 @@ impl Driver {
             secrets: inputs.stage_secrets.clone(),
             volume_context: inputs.stage_attributes.clone(),
         };
-        let send = |channel: Channel| async move {
-            NodeClient::new(channel).node_stage_volume(request).await
-        };
+        let send = |channel| async move { client(channel).node_stage_volume(request).await };
         call(&self.socket, "NodeStageVolume", OPERATION_TIMEOUT, send).await.map(drop)
     }
 
@@ -139,9 +133,7 @@ impl Driver {
             volume_id: handle.to_owned(),
             staging_target_path: text(staging),
         };
-        let send = |channel: Channel| async move {
-            NodeClient::new(channel).node_unstage_volume(request).await
-        };
+        let send = |channel| async move { client(channel).node_unstage_volume(request).await };
         call(&self.socket, "NodeUnstageVolume", OPERATION_TIMEOUT, send).await.map(drop)
     }
 
@@ -162,9 +154,7 @@ impl Driver {
             secrets: inputs.publish_secrets.clone(),
             volume_context: inputs.publish_attributes.clone(),
         };
-        let send = |channel: Channel| async move {
-            NodeClient::new(channel).node_publish_volume(request).await
-        };
+        let send = |channel| async move { client(channel).node_publish_volume(request).await };
         call(&self.socket, "NodePublishVolume", OPERATION_TIMEOUT, send).await.map(drop)
     }
 
@@ -173,9 +163,7 @@ impl Driver {
             volume_id: handle.to_owned(),
             target_path: text(target),
         };
-        let send = |channel: Channel| async move {
-            NodeClient::new(channel).node_unpublish_volume(request).await
-        };
+        let send = |channel| async move { client(channel).node_unpublish_volume(request).await };
         call(&self.socket, "NodeUnpublishVolume", OPERATION_TIMEOUT, send).await.map(drop)
     }
 
@@ -195,9 +183,7 @@ impl Driver {
             volume_capability: Some(self.capability(volume)),
             secrets,
         };
-        let send = |channel: Channel| async move {
-            NodeClient::new(channel).node_expand_volume(request).await
-        };
+        let send = |channel| async move { client(channel).node_expand_volume(request).await };
         call(&self.socket, "NodeExpandVolume", OPERATION_TIMEOUT, send).await.map(drop)
     }
 
@@ -207,9 +193,7 @@ impl Driver {
             volume_path: text(target),
             staging_target_path: String::new(),
         };
-        let send = |channel: Channel| async move {
-            NodeClient::new(channel).node_get_volume_stats(request).await
-        };
+        let send = |channel| async move { client(channel).node_get_volume_stats(request).await };
         let stats = call(&self.socket, "NodeGetVolumeStats", STATS_TIMEOUT, send).await?;
         let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
         let amount = |unit: Unit| {
@@ -246,6 +230,10 @@ impl Driver {
             access_mode: Some(volume_capability::AccessMode { mode: mode.into() }),
         }
     }
+}
+
+fn client(channel: Channel) -> NodeClient<Channel> {
+    NodeClient::new(channel)
 }
 
 fn text(path: &Path) -> String {

@@ -145,11 +145,10 @@ impl<'a> Restic<'a> {
         if let Some(line) = errors.key_refusal.take() {
             return Err(ResticError::KeyRefused(self.redact(line)));
         }
+        let timed_out =
+            |_| ResticError::Timeout { command, output: self.redact(errors.text.clone()) };
         let (status, stdout) = outcome
-            .map_err(|_| ResticError::Timeout {
-                command,
-                output: self.redact(errors.text.clone()),
-            })?
+            .map_err(timed_out)?
             .map_err(|source| ResticError::Io { what: "run restic with setpriv".into(), source })?;
         match status.code() {
             code if errors.is_success(command, code) => Ok((stdout, errors)),

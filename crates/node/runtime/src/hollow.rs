@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 use super::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
     LogQuery, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError, RuntimeInfo,
-    Sample, SandboxSpec, StoredImage, VolumeSpec,
+    Sample, SandboxSpec, VolumeSpec,
 };
 
 const PREFIX: &str = "quorate.dev/hollow-";
@@ -206,24 +206,8 @@ fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> ContainerInfo {
         role,
         container: name.to_owned(),
         attempt,
-        failures: 0,
-        sandbox: String::new(),
-        grace: 0,
-        image: String::new(),
-        image_id: String::new(),
-        state: RunState::Created,
         created_at: quorate_objects::time::timestamp(),
-        started_at: None,
-        finished_at: None,
-        exit_code: 0,
-        oom_killed: false,
-        error: String::new(),
-        ip: None,
-        unready: false,
-        pid: None,
-        resources: Resources::default(),
-        log_path: None,
-        image_volumes: Vec::new(),
+        ..ContainerInfo::default()
     }
 }
 
@@ -243,10 +227,6 @@ impl Runtime for Hollow {
             version: env!("CARGO_PKG_VERSION").into(),
             ..RuntimeInfo::default()
         })
-    }
-
-    async fn ensure_network(&self, _cidr: &str) -> Result<(), RuntimeError> {
-        Ok(())
     }
 
     async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
@@ -309,28 +289,8 @@ impl Runtime for Hollow {
             .ok_or_else(|| RuntimeError::NotFound(format!("no such container: {id}")))
     }
 
-    async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
-        Ok(0)
-    }
-
-    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
-        Ok(Vec::new())
-    }
-
-    async fn remove_image(&self, _name: &str) -> Result<(), RuntimeError> {
-        Ok(())
-    }
-
-    async fn remove_pod_volumes(&self, _pod_uid: &str) -> Result<(), RuntimeError> {
-        Ok(())
-    }
-
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         Ok(PathBuf::from("/nowhere").join(&spec.name))
-    }
-
-    async fn remove_volume(&self, _name: &str) -> Result<(), RuntimeError> {
-        Ok(())
     }
 
     async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {

@@ -81,7 +81,7 @@ pub enum PullPolicy {
 }
 
 /// Identifies a pod.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PodRef {
     pub namespace: String,
     pub name: String,
@@ -95,13 +95,14 @@ impl std::fmt::Display for PodRef {
 }
 
 /// A container's role in its pod.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Role {
     /// Holds the pod's network namespace.
     Sandbox,
     /// An init container.
     Init,
     /// A regular container, from `spec.containers`.
+    #[default]
     App,
     /// An ephemeral container, added to a running pod for debugging.
     Ephemeral,
@@ -122,20 +123,17 @@ impl Role {
     /// The inverse of `as_str`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        match text {
-            "sandbox" => Some(Self::Sandbox),
-            "init" => Some(Self::Init),
-            "app" => Some(Self::App),
-            "ephemeral" => Some(Self::Ephemeral),
-            _ => None,
-        }
+        [Self::Sandbox, Self::Init, Self::App, Self::Ephemeral]
+            .into_iter()
+            .find(|role| role.as_str() == text)
     }
 }
 
 /// A container's lifecycle state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum RunState {
     /// Not started yet, or failed to start (see `ContainerInfo::error`).
+    #[default]
     Created,
     /// Running or paused.
     Running,
@@ -143,7 +141,7 @@ pub enum RunState {
 }
 
 /// State of one container that exists in the runtime and carries this node's labels.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct ContainerInfo {
     /// The engine's container id.
     pub id: String,
@@ -188,6 +186,11 @@ pub struct ContainerInfo {
 }
 
 impl ContainerInfo {
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.state == RunState::Running
+    }
+
     /// Whether the container has exited or failed to start.
     #[must_use]
     pub fn ended(&self) -> bool {
@@ -415,7 +418,9 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// Creates the pod network with this CIDR. Idempotent.
-    async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError>;
+    async fn ensure_network(&self, _cidr: &str) -> Result<(), RuntimeError> {
+        Ok(())
+    }
 
     /// Lists this node's containers, or only one pod's.
     async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError>;
@@ -453,14 +458,20 @@ pub trait Runtime: Send + Sync + 'static {
     async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError>;
 
     /// Bytes in a container's writable layer. This may walk the layer, so it can be slow.
-    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError>;
+    async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
+        Ok(0)
+    }
 
     /// Lists all of the engine's images.
-    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError>;
+    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        Ok(Vec::new())
+    }
 
     /// Removes a tag or digest, and the image itself if that was its last name. Fails if a
     /// container uses the image.
-    async fn remove_image(&self, name: &str) -> Result<(), RuntimeError>;
+    async fn remove_image(&self, _name: &str) -> Result<(), RuntimeError> {
+        Ok(())
+    }
 
     /// A volume's data directory; `None` if the engine does not have the volume.
     async fn find_volume(&self, _name: &str) -> Result<Option<PathBuf>, RuntimeError> {
@@ -492,10 +503,14 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// Removes the volumes whose [`VolumeSpec::pod_uid`] is `pod_uid`.
-    async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError>;
+    async fn remove_pod_volumes(&self, _pod_uid: &str) -> Result<(), RuntimeError> {
+        Ok(())
+    }
 
     /// Removes a volume and its data. Succeeds if it does not exist.
-    async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError>;
+    async fn remove_volume(&self, _name: &str) -> Result<(), RuntimeError> {
+        Ok(())
+    }
 
     /// Sends a container its stop signal, and kills it after `grace`. Succeeds if it has already
     /// exited.

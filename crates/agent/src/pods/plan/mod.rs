@@ -194,7 +194,7 @@ pub fn previous<'a>(
 pub fn sandbox_ip(records: &[ContainerInfo]) -> Option<IpAddr> {
     records
         .iter()
-        .filter(|r| r.role == Role::Sandbox && r.state == RunState::Running)
+        .filter(|r| r.role == Role::Sandbox && r.is_running())
         .max_by_key(|r| r.attempt)
         .and_then(|r| r.ip)
 }
@@ -238,7 +238,7 @@ pub fn plan(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Tim
 /// The containers to stop next: app containers, then sidecars in reverse order, then the sandbox.
 #[must_use]
 pub fn next_to_stop(records: &[ContainerInfo]) -> Option<Vec<String>> {
-    let running = |role| move |r: &&ContainerInfo| r.state == RunState::Running && r.role == role;
+    let running = |role| move |r: &&ContainerInfo| r.is_running() && r.role == role;
     let work = ids(records, |r| running(Role::App)(&r) || running(Role::Ephemeral)(&r));
     if !work.is_empty() {
         return Some(work);
@@ -258,7 +258,7 @@ fn plan_running(
     memory: &WorkerState,
     now: Timestamp,
 ) -> Plan {
-    let killed = ids(records, |r| r.state == RunState::Running && memory.kills.contains_key(&r.id));
+    let killed = ids(records, |r| r.is_running() && memory.kills.contains_key(&r.id));
     if !killed.is_empty() {
         return Plan::now(Step::Stop(killed));
     }
@@ -266,9 +266,8 @@ fn plan_running(
         Ok(sandbox) => sandbox,
         Err(plan) => return plan,
     };
-    let strays = ids(records, |r| {
-        r.role != Role::Sandbox && r.state == RunState::Running && r.sandbox != sandbox.id
-    });
+    let strays =
+        ids(records, |r| r.role != Role::Sandbox && r.is_running() && r.sandbox != sandbox.id);
     if !strays.is_empty() {
         return Plan::now(Step::Stop(strays));
     }
@@ -286,11 +285,11 @@ fn sandbox<'a>(
 ) -> Result<&'a ContainerInfo, Plan> {
     let sandboxes = || records.iter().filter(|r| r.role == Role::Sandbox);
     let newest = sandboxes().max_by_key(|r| r.attempt);
-    if let Some(sandbox) = newest.filter(|r| r.state == RunState::Running) {
+    if let Some(sandbox) = newest.filter(|r| r.is_running()) {
         return Ok(sandbox);
     }
     // Containers are unreachable without their sandbox, so stop them too.
-    let running = ids(records, |r| r.state == RunState::Running);
+    let running = ids(records, |r| r.is_running());
     if !running.is_empty() {
         return Err(Plan::now(Step::Stop(running)));
     }
@@ -385,7 +384,7 @@ fn containers(
 #[must_use]
 pub fn has_started(container: &Container, record: &ContainerInfo, memory: &WorkerState) -> bool {
     let probed = || memory.probes.get(&record.id).is_some_and(|probed| probed.started);
-    record.state == RunState::Running && (container.startup_probe.is_none() || probed())
+    record.is_running() && (container.startup_probe.is_none() || probed())
 }
 
 /// The pod's ephemeral containers, converted to `Container`, which has the same field names.
@@ -425,7 +424,7 @@ fn step_for(
         sandbox: sandbox.id.clone(),
     };
     let Some(record) = record else { return Ok(start(0, 0)) };
-    if record.state == RunState::Running {
+    if record.is_running() {
         return Err(None);
     }
     let again = restarts(pod, record, memory);
@@ -454,7 +453,7 @@ fn step_for(
 /// Plans the next teardown step: stop and remove the containers, then remove the sandbox.
 #[must_use]
 pub fn plan_end(records: &[ContainerInfo]) -> Step {
-    let working = |r: &ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Running;
+    let working = |r: &ContainerInfo| r.role != Role::Sandbox && r.is_running();
     if records.iter().any(working)
         && let Some(running) = next_to_stop(records)
     {

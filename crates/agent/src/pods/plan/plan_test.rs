@@ -4,12 +4,8 @@ use jiff::{SignedDuration, ToSpan as _};
 use serde_json::json;
 
 use super::*;
-use crate::pods::fake::{pod, record};
+use crate::pods::fake::{exited, now, parse, pod, record, sidecar, with_inits};
 use crate::pods::probe_results::ProbeState;
-
-fn now() -> Timestamp {
-    "2026-01-01T00:00:00Z".parse().unwrap()
-}
 
 fn step(pod: &Pod, records: &[ContainerInfo]) -> Step {
     plan(pod, records, &WorkerState::default(), now()).step
@@ -20,12 +16,8 @@ fn sandbox() -> ContainerInfo {
 }
 
 fn ended(name: &str, attempt: u32, code: i32) -> ContainerInfo {
-    let mut made = record("p", Role::App, name, attempt);
-    made.state = RunState::Exited;
-    made.exit_code = code;
-    made.started_at = Some(now() - 5.seconds());
-    made.finished_at = Some(now());
-    made
+    let (started_at, finished_at) = (Some(now() - 5.seconds()), Some(now()));
+    ContainerInfo { started_at, finished_at, ..exited(Role::App, name, attempt, code) }
 }
 
 #[test]
@@ -50,9 +42,7 @@ fn running_pod_needs_no_step() {
 #[test]
 fn failed_container_restarts_after_backoff() {
     let pod = pod("p", "Always", &["a"]);
-    let mut failed = ended("a", 2, 1);
-    failed.failures = 2;
-    let records = [sandbox(), failed];
+    let records = [sandbox(), ContainerInfo { failures: 2, ..ended("a", 2, 1) }];
     let waiting = plan(&pod, &records, &WorkerState::default(), now());
     assert_eq!(waiting, Plan { step: Step::Idle, wake: Some(now() + 4.seconds()) });
     let due = plan(&pod, &records, &WorkerState::default(), now() + 4.seconds());
@@ -103,36 +93,28 @@ fn finished_pod_keeps_containers_and_never_restarts() {
     assert_eq!(step(&pod, &records), Step::Stop(vec![records[0].id.clone()]));
     assert_eq!(step(&pod, &records[1..]), Step::Idle);
     // The pod does not restart even if its containers were removed.
-    pod.status = serde_json::from_value(serde_json::json!({"phase": "Succeeded"})).unwrap();
+    pod.status = parse(serde_json::json!({"phase": "Succeeded"}));
     assert_eq!(step(&pod, &[]), Step::Idle);
 }
 
 #[test]
 fn dead_sandbox_restarts_all_containers() {
     let pod = pod("p", "Always", &["a"]);
-    let mut dead = sandbox();
-    dead.state = RunState::Exited;
+    let dead = exited(Role::Sandbox, "", 0, 0);
     let running = record("p", Role::App, "a", 0);
     assert_eq!(step(&pod, &[dead.clone(), running.clone()]), Step::Stop(vec![running.id]));
     let stopped = ended("a", 0, 137);
     assert_eq!(step(&pod, &[dead.clone(), stopped.clone()]), Step::Remove(vec![dead.id]));
     assert_eq!(step(&pod, std::slice::from_ref(&stopped)), Step::StartSandbox { attempt: 1 });
-    let mut fresh = sandbox();
-    fresh.id = "new".into();
     // No backoff, because the container itself did not fail.
-    let next = step(&pod, &[fresh, stopped]);
+    let next = step(&pod, &[next_sandbox(), stopped]);
     assert!(matches!(next, Step::Start { attempt: 1, failures: 0, .. }), "{next:?}");
 }
 
 #[test]
 fn init_containers_run_first_in_order() {
-    let mut pod = pod("p", "Always", &["a"]);
-    let inits = ["i", "j"].map(|name| Container {
-        name: name.into(),
-        image: Some("img:1".into()),
-        ..Default::default()
-    });
-    pod.spec.as_mut().unwrap().init_containers = Some(inits.to_vec());
+    let inits = json!([{"name": "i", "image": "img:1"}, {"name": "j", "image": "img:1"}]);
+    let pod = with_inits("Always", inits);
     let next = step(&pod, &[sandbox()]);
     assert!(matches!(&next, Step::Start { role: Role::Init, name, .. } if name == "i"));
     let mut first = record("p", Role::Init, "i", 0);
@@ -141,8 +123,7 @@ fn init_containers_run_first_in_order() {
     first.finished_at = Some(now());
     let next = step(&pod, &[sandbox(), first.clone()]);
     assert!(matches!(&next, Step::Start { role: Role::Init, name, .. } if name == "j"));
-    let mut second = first.clone();
-    second.container = "j".into();
+    let second = ContainerInfo { container: "j".into(), ..first.clone() };
     let next = step(&pod, &[sandbox(), first, second]);
     assert!(matches!(&next, Step::Start { role: Role::App, name, .. } if name == "a"));
 }
@@ -208,17 +189,9 @@ fn teardown_removes_containers_before_sandbox() {
     assert_eq!(plan_end(&[]), Step::Gone);
 }
 
-fn with_inits(inits: serde_json::Value) -> Pod {
-    let mut pod = pod("p", "Never", &["a"]);
-    pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(inits).unwrap();
-    pod
-}
-
 /// The pod's second sandbox.
 fn next_sandbox() -> ContainerInfo {
-    let mut made = record("p", Role::Sandbox, "", 1);
-    made.id = "next".into();
-    made
+    ContainerInfo { id: "next".into(), ..record("p", Role::Sandbox, "", 1) }
 }
 
 #[test]
@@ -227,8 +200,7 @@ fn new_sandbox_skips_completed_containers() {
         let pod = pod("p", policy, &["a", "b"]);
         let next = step(&pod, &[next_sandbox(), ended("a", 0, code)]);
         assert!(matches!(&next, Step::Start { name, .. } if name == "b"), "{policy}: {next:?}");
-        let mut other = record("p", Role::App, "b", 0);
-        other.sandbox = next_sandbox().id;
+        let other = ContainerInfo { sandbox: next_sandbox().id, ..record("p", Role::App, "b", 0) };
         assert_eq!(step(&pod, &[next_sandbox(), ended("a", 0, code), other]), Step::Idle);
         // If all containers have completed, no new sandbox is created.
         let done = [ended("a", 0, code), ended("b", 0, 0)];
@@ -241,18 +213,14 @@ fn new_sandbox_skips_completed_containers() {
 
 #[test]
 fn new_sandbox_reruns_init_containers() {
-    let mut pod = with_inits(json!([{"name": "i", "image": "img:1"},
-        {"name": "s", "image": "img:1", "restartPolicy": "Always"}]));
-    pod.spec.as_mut().unwrap().restart_policy = Some("Always".into());
+    let pod = with_inits("Always", json!([{"name": "i", "image": "img:1"}, sidecar()]));
     let over = |role, name: &str| ContainerInfo { role, container: name.into(), ..ended("", 0, 0) };
     let lost = [over(Role::Init, "i"), over(Role::Init, "s"), ended("a", 0, 137)];
     let with = |more: &[ContainerInfo]| [&[next_sandbox()][..], &lost, more].concat();
     let starts = |records: &[ContainerInfo], expected: &str| {
         let next = step(&pod, records);
-        assert!(
-            matches!(&next, Step::Start { name, attempt: 1, .. } if name == expected),
-            "{expected}: {next:?}"
-        );
+        let Step::Start { name, attempt: 1, .. } = &next else { panic!("{expected}: {next:?}") };
+        assert_eq!(name, expected);
     };
     starts(&with(&[]), "i");
     let fresh = |role, name: &str, state| ContainerInfo {
@@ -269,7 +237,7 @@ fn new_sandbox_reruns_init_containers() {
 
 #[test]
 fn sidecar_starts_first_and_stops_last() {
-    let pod = with_inits(json!([{"name": "s", "image": "img:1", "restartPolicy": "Always"}]));
+    let pod = with_inits("Never", json!([sidecar()]));
     assert!(matches!(step(&pod, &[sandbox()]), Step::Start { role: Role::Init, .. }));
     let side = record("p", Role::Init, "s", 0);
     let next = step(&pod, &[sandbox(), side.clone()]);
@@ -285,21 +253,18 @@ fn sidecar_starts_first_and_stops_last() {
     assert!(matches!(later.step, Step::Start { role: Role::Init, attempt: 1, .. }), "{later:?}");
     // After the app container completes, the sidecar is stopped, then the sandbox.
     let done = ended("a", 0, 0);
-    assert_eq!(
-        outcome(&pod, &[sandbox(), side.clone(), done.clone()], &WorkerState::default()),
-        Some(true)
-    );
     let records = [sandbox(), side.clone(), done.clone()];
+    assert_eq!(outcome(&pod, &records, &WorkerState::default()), Some(true));
     assert_eq!(step(&pod, &records), Step::Stop(vec![side.id.clone()]));
-    let mut over = side;
-    over.state = RunState::Exited;
+    let over = exited(Role::Init, "s", 0, 0);
     assert_eq!(step(&pod, &[sandbox(), over, done]), Step::Stop(vec![sandbox().id]));
 }
 
 #[test]
 fn sidecar_startup_probe_blocks_app_containers() {
-    let pod = with_inits(json!([{"name": "s", "image": "img:1", "restartPolicy": "Always",
-        "startupProbe": {"exec": {"command": ["x"]}}}]));
+    let mut probed = sidecar();
+    probed["startupProbe"] = json!({"exec": {"command": ["x"]}});
+    let pod = with_inits("Never", json!([probed]));
     let side = record("p", Role::Init, "s", 0);
     let records = [sandbox(), side.clone()];
     assert_eq!(step(&pod, &records), Step::Idle);
@@ -313,7 +278,7 @@ fn sidecar_startup_probe_blocks_app_containers() {
 fn ephemeral_container_starts_once() {
     let mut pod = pod("p", "Always", &["a"]);
     pod.spec.as_mut().unwrap().ephemeral_containers =
-        serde_json::from_value(json!([{"name": "debug", "image": "img:1"}])).unwrap();
+        parse(json!([{"name": "debug", "image": "img:1"}]));
     let working = record("p", Role::App, "a", 0);
     let next = step(&pod, &[sandbox(), working.clone()]);
     assert!(matches!(&next, Step::Start { role: Role::Ephemeral, name, .. } if name == "debug"));
@@ -370,7 +335,7 @@ fn container_restart_rules_override_pod_policy() {
         container.restart_policy = Some(own.into());
         let rule =
             json!({"action": "Restart", "exitCodes": {"operator": operator, "values": [42]}});
-        container.restart_policy_rules = serde_json::from_value(json!([rule])).unwrap();
+        container.restart_policy_rules = parse(json!([rule]));
         let found = restarts(&pod, &ended("a", 0, code), &WorkerState::default());
         assert_eq!(found, restart, "{of_pod} {own} {operator} {code}");
     }
@@ -380,8 +345,6 @@ fn container_restart_rules_override_pod_policy() {
 fn image_change_resets_backoff() {
     let mut pod = pod("p", "Always", &["a"]);
     pod.spec.as_mut().unwrap().containers[0].image = Some("img:2".into());
-    let mut failed = ended("a", 7, 1);
-    failed.failures = 7;
-    let next = step(&pod, &[sandbox(), failed]);
+    let next = step(&pod, &[sandbox(), ContainerInfo { failures: 7, ..ended("a", 7, 1) }]);
     assert!(matches!(next, Step::Start { attempt: 8, failures: 0, .. }), "{next:?}");
 }

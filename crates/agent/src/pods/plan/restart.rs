@@ -3,7 +3,7 @@
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod};
-use quorate_runtime::{ContainerInfo, Role, RunState};
+use quorate_runtime::{ContainerInfo, Role};
 use serde::{Deserialize, Serialize};
 
 use super::{WorkerState, is_sidecar, newest};
@@ -27,7 +27,7 @@ pub enum Kill {
 /// already exited follows its restart policy, as under the kubelet.
 pub fn mark_changed_images(pod: &Pod, records: &[ContainerInfo], memory: &mut WorkerState) {
     let Some(spec) = pod.spec.as_ref() else { return };
-    for record in records.iter().filter(|record| record.state == RunState::Running) {
+    for record in records.iter().filter(|record| record.is_running()) {
         let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
         if all.any(|one| one.name == record.container && has_new_image(one, record))
             && memory.kills.get(&record.id) != Some(&Kill::Shutdown)

@@ -9,23 +9,21 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio_stream::wrappers::TcpListenerStream;
 
 use super::*;
-use crate::pods::fake::Fake;
+use crate::pods::fake::{Fake, parse};
 
 fn probe(value: serde_json::Value) -> Probe {
-    serde_json::from_value(value).unwrap()
+    parse(value)
 }
 
 fn target(port: u16) -> (Arc<Fake>, Target) {
     let fake = Arc::new(Fake::default());
-    let container = serde_json::from_value(json!({
-        "name": "c", "ports": [{"name": "web", "containerPort": port}],
-    }));
+    let container = json!({"name": "c", "ports": [{"name": "web", "containerPort": port}]});
     let target = Target {
         passed_before: false,
         runtime: fake.clone(),
         id: "id".into(),
         ip: "127.0.0.1".parse().unwrap(),
-        container: Arc::new(container.unwrap()),
+        container: Arc::new(parse(container)),
     };
     (fake, target)
 }
@@ -165,27 +163,22 @@ async fn watch_probes_until_callback_stops_it() {
     fake.state.lock().exec_code = 1;
     let probe = probe(json!({"exec": {"command": ["x"]}, "periodSeconds": 5,
         "initialDelaySeconds": 7, "failureThreshold": 3}));
-    let verdicts = AtomicUsize::new(0);
+    let mut verdicts = 0;
     let begun = tokio::time::Instant::now();
     let heard = AtomicUsize::new(0);
     let failed = |message: &str| {
         assert!(message.contains("exit code 1"), "{message}");
         heard.fetch_add(1, Ordering::Relaxed);
     };
-    watch(
-        &to,
-        &probe,
-        failed,
-        |_| {},
-        |result| {
-            assert!(result.is_err());
-            verdicts.fetch_add(1, Ordering::Relaxed) == 1
-        },
-    )
-    .await;
+    let verdict = |result: Result<(), String>| {
+        assert!(result.is_err());
+        verdicts += 1;
+        verdicts == 2
+    };
+    watch(&to, &probe, failed, |_| {}, verdict).await;
     // After the initial delay, three probes reach the first verdict and a fourth gives the second.
     assert_eq!(begun.elapsed().as_secs(), 7 + 3 * 5);
-    assert_eq!(verdicts.load(Ordering::Relaxed), 2);
+    assert_eq!(verdicts, 2);
     assert_eq!(heard.load(Ordering::Relaxed), 4, "every failure is heard of");
 }
 
@@ -206,10 +199,8 @@ async fn engine_outage_does_not_fail_probe() {
     let away = timeout(Duration::from_secs(17), &mut watching).await;
     assert!(away.is_err(), "a verdict without any answer");
     assert_eq!(heard.load(Ordering::Relaxed), 0);
-    {
-        let mut state = fake.state.lock();
-        (state.down, state.exec_code) = (false, 1);
-    }
+    fake.state.lock().exec_code = 1;
+    fake.state.lock().down = false;
     watching.await;
     assert_eq!(begun.elapsed().as_secs(), 30, "the three that count begin when it is back");
     assert_eq!(verdicts.load(Ordering::Relaxed), 1);
@@ -224,11 +215,8 @@ fn fd_or_port_exhaustion_is_inconclusive() {
     let error = |code: Errno| io::Error::from_raw_os_error(code as i32);
     for code in [Errno::EMFILE, Errno::ENFILE, Errno::EADDRNOTAVAIL] {
         assert!(matches!(unconnected(1, &error(code)), ProbeError::Inconclusive(_)), "{code}");
-        let inner = Outer(error(code));
-        assert!(
-            matches!(unconnected(1, &inner), ProbeError::Inconclusive(_)),
-            "{code}, as tonic tells it"
-        );
+        let wrapped = unconnected(1, &Outer(error(code)));
+        assert!(matches!(wrapped, ProbeError::Inconclusive(_)), "{code}, as tonic tells it");
     }
     assert!(matches!(unconnected(1, &error(Errno::ECONNREFUSED)), ProbeError::Container(_)));
 }
@@ -271,7 +259,7 @@ async fn delayed_exec_result_counts() {
 #[test]
 fn exec_probe_expands_variables() {
     let env = json!([{"name": "A", "value": "1"}, {"name": "B", "value": "$(A)2"}]);
-    let container: Container = serde_json::from_value(json!({"name": "c", "env": env})).unwrap();
+    let container: Container = parse(json!({"name": "c", "env": env}));
     let action = probe(json!({"exec": {"command": ["$(B)", "$(other)", "$$(A)"]}})).exec.unwrap();
     assert_eq!(expanded(&action, &container).unwrap().command.unwrap(), ["12", "$(other)", "$(A)"]);
 }

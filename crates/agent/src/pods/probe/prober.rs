@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, Probe};
 use parking_lot::Mutex;
-use quorate_runtime::{ContainerInfo, Role, RunState, Runtime};
+use quorate_runtime::{ContainerInfo, Role, Runtime};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
@@ -50,12 +50,11 @@ impl Prober {
         host_ip: IpAddr,
         events: &Recorder,
     ) {
-        let runs =
-            |id: &String| records.iter().any(|r| r.id == *id && r.state == RunState::Running);
+        let runs = |id: &String| records.iter().any(|r| r.id == *id && r.is_running());
         self.tasks.retain(|id, _| runs(id));
         self.results.lock().retain(|id, _| runs(id));
         let ip = sandbox_ip(records).unwrap_or(host_ip);
-        for record in records.iter().filter(|r| r.state == RunState::Running) {
+        for record in records.iter().filter(|r| r.is_running()) {
             if self.tasks.contains_key(&record.id) {
                 continue;
             }
@@ -124,66 +123,53 @@ impl Task {
         let container = Arc::clone(&self.target.container);
         if let Some(probe) = container.startup_probe.as_ref().filter(|_| !started) {
             let mut alive = true;
-            watch(
-                &self.target,
-                probe,
-                |m| self.unhealthy("Startup", m),
-                |m| self.warn("Startup", m),
-                |result| {
-                    alive = result.is_ok();
-                    match result {
-                        Ok(()) => self.note(|probed| probed.started = true),
-                        Err(message) => self.mark_failed("startup", probe, message),
-                    }
-                    true
-                },
-            )
-            .await;
+            let verdict = |result: Result<(), String>| {
+                alive = result.is_ok();
+                match result {
+                    Ok(()) => self.note(|probed| probed.started = true),
+                    Err(message) => self.mark_failed("startup", probe, message),
+                }
+                true
+            };
+            self.watch("Startup", &self.target, probe, verdict).await;
             if !alive {
                 return;
             }
         }
         let liveness = async {
             let Some(probe) = &container.liveness_probe else { return };
-            watch(
-                &self.target,
-                probe,
-                |m| self.unhealthy("Liveness", m),
-                |m| self.warn("Liveness", m),
-                |result| {
-                    let Err(message) = result else { return false };
-                    self.mark_failed("liveness", probe, message);
-                    true
-                },
-            )
-            .await;
+            let verdict = |result: Result<(), String>| {
+                let Err(message) = result else { return false };
+                self.mark_failed("liveness", probe, message);
+                true
+            };
+            self.watch("Liveness", &self.target, probe, verdict).await;
         };
         let readiness = async {
             let Some(probe) = &container.readiness_probe else { return };
             let target = Target { passed_before: ready, ..self.target.clone() };
-            watch(
-                &target,
-                probe,
-                |m| self.unhealthy("Readiness", m),
-                |m| self.warn("Readiness", m),
-                |result| {
-                    self.note(|probed| probed.ready = result.is_ok());
-                    false
-                },
-            )
-            .await;
+            let verdict = |result: Result<(), String>| {
+                self.note(|probed| probed.ready = result.is_ok());
+                false
+            };
+            self.watch("Readiness", &target, probe, verdict).await;
         };
         futures::future::join(Box::pin(liveness), Box::pin(readiness)).await;
     }
 
-    fn unhealthy(&self, kind: &str, message: &str) {
-        let part = Some((self.role, self.target.container.name.as_str()));
-        self.events.warning(part, "Unhealthy", format!("{kind} probe failed: {message}"));
-    }
-
-    fn warn(&self, kind: &str, message: &str) {
-        let part = Some((self.role, self.target.container.name.as_str()));
-        self.events.warning(part, "ProbeWarning", format!("{kind} probe warning: {message}"));
+    /// Runs a probe, and records its failures and warnings as Events.
+    async fn watch(
+        &self,
+        kind: &str,
+        target: &Target,
+        probe: &Probe,
+        verdict: impl FnMut(Result<(), String>) -> bool,
+    ) {
+        let part = Some((self.role, target.container.name.as_str()));
+        let event = |reason: &str, text: String| self.events.warning(part, reason, text);
+        let failed = |message: &str| event("Unhealthy", format!("{kind} probe failed: {message}"));
+        let warned = |text: &str| event("ProbeWarning", format!("{kind} probe warning: {text}"));
+        watch(target, probe, failed, warned, verdict).await;
     }
 
     fn note(&self, change: impl FnOnce(&mut ProbeState)) {

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
-use quorate_assignments::lookup::Lookup;
+use quorate_assignments::SharedLookup;
 use quorate_network::dns;
 use quorate_network::host_ports;
 use quorate_objects::pod::{holds_output, is_sidecar};
@@ -64,6 +64,7 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
     let spec = pod.spec.clone().unwrap_or_default();
     let host_network = spec.host_network == Some(true);
     let ports = if host_network { Vec::new() } else { host_ports::published(&spec, host_ip) };
+    let sysctls = spec.security_context.and_then(|s| s.sysctls).unwrap_or_default();
     SandboxSpec {
         pod: pod_ref(pod),
         attempt,
@@ -76,13 +77,7 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
         ports,
         dns: dns::sandbox_resolver(pod, etc_files::resolver(pod, server, &Dns::default())),
         grace: grace(pod),
-        sysctls: spec
-            .security_context
-            .and_then(|s| s.sysctls)
-            .unwrap_or_default()
-            .into_iter()
-            .map(|s| (s.name, s.value))
-            .collect(),
+        sysctls: sysctls.into_iter().map(|s| (s.name, s.value)).collect(),
         annotations: pod.metadata.annotations.clone().unwrap_or_default(),
     }
 }
@@ -137,7 +132,7 @@ pub fn container(
     pod: &Pod,
     container: &Container,
     params: &CreateParams<'_>,
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     node: &NodeValues,
     image_user: &str,
 ) -> Result<ContainerSpec, ResolveError> {

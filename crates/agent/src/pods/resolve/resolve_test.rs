@@ -3,10 +3,7 @@
 use serde_json::json;
 
 use super::*;
-
-fn parse<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {
-    serde_json::from_value(value).unwrap()
-}
+use crate::pods::fake::parse;
 
 #[test]
 fn pull_policy_defaults_from_image_tag() {

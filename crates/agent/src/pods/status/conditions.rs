@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::pod::{AGENT_CONDITIONS, DISRUPTION_TARGET};
-use quorate_runtime::{Role, RunState};
+use quorate_runtime::Role;
 
 use super::{Input, seconds};
 use crate::pods::plan::{SHUTDOWN_MESSAGE, TERMINATION_BY_NODE, Termination};
@@ -36,7 +36,7 @@ pub(super) fn update(
     set(&mut list, "PodScheduled", None, input.now);
     // A terminal status is the last one, and the sandbox stops only after it.
     let has_sandbox = !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
-        && input.records.iter().any(|r| r.role == Role::Sandbox && r.state == RunState::Running);
+        && input.records.iter().any(|r| r.role == Role::Sandbox && r.is_running());
     let value = if has_sandbox { "True" } else { "False" };
     put(&mut list, "PodReadyToStartContainers", value, None, input.now);
     set(&mut list, "Initialized", uninitialized, input.now);

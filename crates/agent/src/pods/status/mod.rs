@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::node;
 use quorate_objects::pod::{is_terminal, qos_class};
-use quorate_runtime::{ContainerInfo, Role, RunState};
+use quorate_runtime::{ContainerInfo, Role};
 
 use super::context::CONTAINER_CREATING;
 use super::cut;
@@ -63,13 +63,9 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
         cut_messages(&mut status, share);
         status
     };
-    let inits: Vec<ContainerStatus> = spec
-        .init_containers
-        .iter()
-        .flatten()
-        .map(|c| container_status(c, Role::Init, false))
-        .collect();
-    let specs = spec.init_containers.iter().flatten();
+    let specs = spec.init_containers.as_deref().unwrap_or_default();
+    let inits: Vec<ContainerStatus> =
+        specs.iter().map(|c| container_status(c, Role::Init, false)).collect();
     // Once the app containers have started, a sidecar's crash does not undo the initialization.
     let begun = input.records.iter().any(|record| record.role == Role::App);
     let passed = |status: &ContainerStatus, init: &Container| {
@@ -85,8 +81,8 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     let ephemeral: Vec<ContainerStatus> =
         ephemeral.iter().map(|c| container_status(c, Role::Ephemeral, true)).collect();
     set_phase(input, &mut status, initialized, &apps);
-    let besides = spec.init_containers.iter().flatten().zip(&inits);
-    let besides = besides.filter(|(init, _)| is_sidecar(init)).map(|(_, status)| status);
+    let besides =
+        specs.iter().zip(&inits).filter(|(init, _)| is_sidecar(init)).map(|(_, status)| status);
     conditions::update(input, &mut status, &incomplete, &besides.chain(&apps).collect::<Vec<_>>());
     // A pod rejected at admission has no container statuses, so that kubectl shows the pod's
     // reason.
@@ -194,13 +190,10 @@ fn container_status(
     status.volume_mounts = image_volumes(container, record);
     let before = previous(input.records, role, name).filter(|p| p.ended());
     status.last_state = before.map(|record| terminated(input, record));
-    if record.state == RunState::Running {
-        status.state = Some(ContainerState {
-            running: Some(ContainerStateRunning {
-                started_at: record.started_at.map(|t| Time(seconds(t))),
-            }),
-            ..Default::default()
-        });
+    if record.is_running() {
+        let started_at = record.started_at.map(|t| Time(seconds(t)));
+        let running = Some(ContainerStateRunning { started_at });
+        status.state = Some(ContainerState { running, ..Default::default() });
         let started = has_started(container, record, input.memory);
         let probed = || input.memory.probes.get(&record.id).is_some_and(|probed| probed.ready);
         let counts = role == Role::App || (role == Role::Init && is_sidecar(container));

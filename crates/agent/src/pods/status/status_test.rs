@@ -1,26 +1,25 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use k8s_openapi::api::core::v1::PodCondition;
+use quorate_runtime::RunState;
 use serde_json::json;
 
 use super::*;
-use crate::pods::fake::{pod, record};
+use crate::pods::fake::{exited, now, parse, pod, record, sidecar, with_inits};
 use crate::pods::plan::{Step, plan};
 use crate::pods::probe_results::ProbeState;
 
-fn now() -> Timestamp {
-    "2026-01-01T00:00:00Z".parse().unwrap()
+fn status(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> PodStatus {
+    compute(&Input { now, ..input(pod, records, memory, &PodStatus::default()) })
 }
 
-fn status(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> PodStatus {
-    compute(&Input {
-        pod,
-        records,
-        memory,
-        previous: &PodStatus::default(),
-        host_ip: "127.0.1.1".parse().unwrap(),
-        now,
-    })
+fn input<'a>(
+    pod: &'a Pod,
+    records: &'a [ContainerInfo],
+    memory: &'a WorkerState,
+    previous: &'a PodStatus,
+) -> Input<'a> {
+    Input { pod, records, memory, previous, host_ip: [127, 0, 1, 1].into(), now: now() }
 }
 
 fn reason(state: Option<&ContainerState>) -> String {
@@ -41,9 +40,8 @@ fn exit_reasons_match_kubernetes() {
         (3, false, "Error", "Failed"),
         (137, true, "OOMKilled", "Failed"),
     ] {
-        let mut ended = record("p", Role::App, "a", 0);
-        ended.state = RunState::Exited;
-        (ended.exit_code, ended.oom_killed, ended.finished_at) = (code, oom, Some(now()));
+        let mut ended = exited(Role::App, "a", 0, code);
+        (ended.oom_killed, ended.finished_at) = (oom, Some(now()));
         let status = status(&object, &[ended], &WorkerState::default(), now());
         assert_eq!(status.phase.as_deref(), Some(phase));
         let not_ready = if code == 0 { "PodCompleted" } else { "PodFailed" };
@@ -92,17 +90,11 @@ fn unchanged_conditions_keep_transition_time() {
     let first = status(&object, &running, &WorkerState::default(), now());
     assert_eq!(condition(&first, "Ready").status, "True");
     let later = now() + SignedDuration::from_secs(60);
-    let again = compute(&Input {
-        pod: &object,
-        records: &running,
-        memory: &WorkerState::default(),
-        previous: &first,
-        host_ip: "127.0.1.1".parse().unwrap(),
-        now: later,
-    });
+    let memory = WorkerState::default();
+    let again = compute(&Input { now: later, ..input(&object, &running, &memory, &first) });
     assert_eq!(again, first, "nothing changed, so nothing is told");
     let json = serde_json::to_value(&first).unwrap();
-    assert_eq!(serde_json::from_value::<PodStatus>(json).unwrap(), first, "as it comes back");
+    assert_eq!(parse::<PodStatus>(json), first, "as it comes back");
 }
 
 fn probed(started: bool, ready: bool) -> WorkerState {
@@ -112,18 +104,13 @@ fn probed(started: bool, ready: bool) -> WorkerState {
     memory
 }
 
-fn with(object: &Pod, path: &str, value: serde_json::Value) -> Pod {
-    let mut json = serde_json::to_value(object).unwrap();
-    *json.pointer_mut(path).unwrap() = value;
-    serde_json::from_value(json).unwrap()
-}
-
 #[test]
 fn probes_determine_started_and_ready() {
     let container = json!({"name": "a", "image": "img:1",
         "startupProbe": {"exec": {"command": ["x"]}},
         "readinessProbe": {"exec": {"command": ["x"]}}});
-    let object = with(&pod("p", "Always", &["a"]), "/spec/containers/0", container);
+    let mut object = pod("p", "Always", &[]);
+    object.spec.as_mut().unwrap().containers.push(parse(container));
     let running = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
     for (started, ready, says) in
         [(false, false, (false, false)), (true, false, (true, false)), (true, true, (true, true))]
@@ -145,33 +132,20 @@ fn probes_determine_started_and_ready() {
 fn readiness_gate_blocks_ready_condition() {
     let mut object = pod("p", "Always", &["a"]);
     object.spec.as_mut().unwrap().readiness_gates =
-        serde_json::from_value(json!([{"conditionType": "example.org/open"}])).unwrap();
+        parse(json!([{"conditionType": "example.org/open"}]));
     let running = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
     let closed = status(&object, &running, &WorkerState::default(), now());
     let ready = condition(&closed, "Ready");
-    assert_eq!(
-        (ready.status.as_str(), ready.reason.as_deref()),
-        ("False", Some("ReadinessGatesNotReady"))
-    );
+    assert_eq!(ready.status, "False");
+    assert_eq!(ready.reason.as_deref(), Some("ReadinessGatesNotReady"));
     assert_eq!(condition(&closed, "ContainersReady").status, "True");
-    object.status = serde_json::from_value(json!({"conditions": [
-        {"type": "example.org/open", "status": "True"}]}))
-    .unwrap();
+    object.status = parse(json!({"conditions": [{"type": "example.org/open", "status": "True"}]}));
     let open = status(&object, &running, &WorkerState::default(), now());
     assert_eq!(condition(&open, "Ready").status, "True");
     // A restarted agent starts from the assigned status, but does not report the gate's condition
     // as its own.
     let assigned = object.status.clone().unwrap();
-    let told = |object: &Pod| {
-        compute(&Input {
-            pod: object,
-            records: &running,
-            memory: &WorkerState::default(),
-            previous: &assigned,
-            host_ip: "127.0.1.1".parse().unwrap(),
-            now: now(),
-        })
-    };
+    let told = |pod: &Pod| compute(&input(pod, &running, &WorkerState::default(), &assigned));
     let conditions = told(&object).conditions.unwrap();
     assert!(conditions.iter().all(|one| one.type_ != "example.org/open"), "{conditions:?}");
     object.status = None;
@@ -208,11 +182,8 @@ fn terminated_pod_fails_only_after_containers_stop() {
 
 #[test]
 fn sidecar_crash_leaves_pod_running_but_unready() {
-    let mut object = pod("p", "Always", &["a"]);
-    let sidecar = json!([{"name": "s", "image": "img:1", "restartPolicy": "Always"}]);
-    object.spec.as_mut().unwrap().init_containers = serde_json::from_value(sidecar).unwrap();
-    let mut records = [record("p", Role::Init, "s", 0), record("p", Role::App, "a", 0)];
-    (records[0].state, records[0].exit_code) = (RunState::Exited, 1);
+    let object = with_inits("Always", json!([sidecar()]));
+    let records = [exited(Role::Init, "s", 0, 1), record("p", Role::App, "a", 0)];
     let told = status(&object, &records, &WorkerState::default(), now());
     assert_eq!(told.phase.as_deref(), Some("Running"));
     assert_eq!(condition(&told, "Initialized").status, "True");
@@ -226,8 +197,7 @@ fn container_messages_share_pod_size_limit() {
     let object = pod("p", "Never", &names);
     let mut memory = WorkerState::default();
     let ended = names.iter().map(|name| {
-        let mut ended = record("p", Role::App, name, 0);
-        ended.state = RunState::Exited;
+        let ended = exited(Role::App, name, 0, 0);
         // Each control character takes six bytes in JSON. The final multi-byte character must not
         // be split.
         memory.messages.insert(ended.id.clone(), "\u{1}".repeat(4000) + "ä");
@@ -250,9 +220,8 @@ fn container_messages_share_pod_size_limit() {
 
 #[test]
 fn waiting_init_containers_are_reported_as_by_kubelet() {
-    let mut object = pod("p", "Never", &["a"]);
     let inits = json!([{"name": "i", "image": "img:1"}, {"name": "j", "image": "img:1"}]);
-    object.spec.as_mut().unwrap().init_containers = serde_json::from_value(inits).unwrap();
+    let object = with_inits("Never", inits);
     let mut memory = WorkerState::default();
     let failure =
         StepFailure { reason: CONTAINER_CREATING, message: "why".into(), at: now(), before: 0 };
@@ -263,8 +232,7 @@ fn waiting_init_containers_are_reported_as_by_kubelet() {
     }
     let message = |status: &PodStatus| condition(status, "Initialized").message.unwrap();
     assert_eq!(message(&waiting), "containers with incomplete status: [i j]");
-    let mut done = record("p", Role::Init, "i", 0);
-    (done.state, done.finished_at) = (RunState::Exited, Some(now()));
+    let done = ContainerInfo { finished_at: Some(now()), ..exited(Role::Init, "i", 0, 0) };
     let later = status(&object, &[done], &WorkerState::default(), now());
     assert_eq!(message(&later), "containers with incomplete status: [j]");
 }
@@ -282,12 +250,10 @@ fn reports_observed_generation_and_host_ips() {
 fn crash_shows_exit_then_backoff() {
     let object = pod("p", "Always", &["a"]);
     let crashed = |attempt, exit_code| ContainerInfo {
-        state: RunState::Exited,
-        exit_code,
         failures: attempt,
         started_at: Some(now()),
         finished_at: Some(now()),
-        ..record("p", Role::App, "a", attempt)
+        ..exited(Role::App, "a", attempt, exit_code)
     };
     let records = [record("p", Role::Sandbox, "", 0), crashed(2, 0), crashed(3, 7)];
     let at = |seconds| now() + SignedDuration::from_secs(seconds);
@@ -301,14 +267,8 @@ fn crash_shows_exit_then_backoff() {
     ] {
         let exits = [(records[2].id.clone(), at(seen))].into();
         let memory = WorkerState { exits, ..WorkerState::default() };
-        previous = compute(&Input {
-            pod: &object,
-            records: &records,
-            memory: &memory,
-            previous: &previous,
-            host_ip: "127.0.1.1".parse().unwrap(),
-            now: at(time),
-        });
+        previous =
+            compute(&Input { now: at(time), ..input(&object, &records, &memory, &previous) });
         assert_eq!(previous.phase.as_deref(), Some("Running"));
         let container = &previous.container_statuses.as_ref().unwrap()[0];
         assert_eq!(reason(container.state.as_ref()), state);

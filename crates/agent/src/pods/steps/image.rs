@@ -1,7 +1,6 @@
 //! Image name validation and image pulls.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
-use quorate_assignments::SharedLookup;
 use quorate_objects::image_name;
 use quorate_resources::eviction::ranking::is_critical;
 use quorate_runtime::{ContainerInfo, ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
@@ -78,7 +77,7 @@ async fn pull(
     }
     events.normal(part, "Pulling", format!("Pulling image \"{image}\""));
     let begun = tokio::time::Instant::now();
-    let secrets = pull_secrets::find(pod, &image, &SharedLookup(context.objects.clone()));
+    let secrets = pull_secrets::find(pod, &image, &context.lookup());
     let pulling = context.runtime.pull_image(&image, &secrets.credentials);
     // No registry says what an image takes when it is unpacked.
     let guarded = match context.host.image_dir().filter(|_| !is_critical(pod)) {

@@ -13,8 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
-use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup as _;
 use quorate_network::bridge::NetworkState;
 use quorate_network::dns;
 use quorate_network::host::mtu;
@@ -22,9 +20,7 @@ use quorate_objects::compose_probe::{ANSWERED, DESCRIBE_IMAGE, SEED};
 use quorate_objects::pod::controller_of;
 use quorate_objects::service_account::ROOT_CA;
 use quorate_objects::volume_identity::annotation;
-use quorate_runtime::{
-    ContainerInfo, ContainerSpec, ImageInfo, PidNamespace, Role, RunState, RuntimeError,
-};
+use quorate_runtime::{ContainerInfo, ContainerSpec, ImageInfo, PidNamespace, Role, RuntimeError};
 
 use self::image::ensure_image;
 pub use self::stop::{FailedProbes, MIN_GRACE, stop_all};
@@ -61,7 +57,7 @@ pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
     let is_confirmed = context.objects.read().is_confirmed();
     !is_confirmed
         && (matches!(owner, Some("StatefulSet" | "Job"))
-            || claims::may_move(&SharedLookup(context.objects.clone()), pod))
+            || claims::may_move(&context.lookup(), pod))
 }
 
 /// Executes one step for a pod that should be running. `told` is its last reported status. `limits`
@@ -154,7 +150,7 @@ async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFi
     let Some(folder) = &context.data_dir else { return Ok(service_account::TokenFiles::default()) };
     let waiting = |message| StepError::Failed { reason: CONTAINER_CREATING, message };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let lookup = SharedLookup(context.objects.clone());
+    let lookup = context.lookup();
     if service_account::has_token_volume(pod) && lookup.config_map(namespace, ROOT_CA).is_none() {
         return Err(waiting(format!("configmap \"{ROOT_CA}\" not found")));
     }
@@ -213,11 +209,8 @@ async fn start_container(
     let previous = newest(records, params.role, name);
     let (local_image, image) =
         image_or_answer(context, pod, &container, params.role, previous, &events).await?;
-    let image_user = if resolve::leaves_user_to_image(pod, &container) {
-        image.user.clone()
-    } else {
-        String::new()
-    };
+    let needs_user = resolve::leaves_user_to_image(pod, &container);
+    let image_user = if needs_user { image.user.clone() } else { String::new() };
     let pod_mtu = context.host_network.borrow().mtu;
     if let Some(pod_mtu) = pod_mtu {
         Box::pin(mtu::apply(records, &context.bridge, pod_mtu)).await;
@@ -231,7 +224,7 @@ async fn start_container(
     let extras = Box::pin(csi::provide(context, pod, &container, first, &mut claimed)).await?;
     let tokens = tokens(context, pod).await?;
     let mut values = node_values(context, None);
-    let sandbox = records.iter().find(|r| r.id == params.sandbox && r.state == RunState::Running);
+    let sandbox = records.iter().find(|r| r.id == params.sandbox && r.is_running());
     values.pod_ip = sandbox
         .and_then(|r| r.ip)
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
@@ -245,14 +238,10 @@ async fn start_container(
     let sandbox = params.sandbox.to_owned();
     // This writes the volumes, and so blocks on disk I/O.
     let resolved = quorate_host::spawn_blocking(move || {
-        let lookup = SharedLookup(shared.objects.clone());
+        let lookup = shared.lookup();
         let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
-        let volumes = shared.data_dir.as_deref().map(|folder| VolumeInputs {
-            folder,
-            claimed,
-            tokens,
-            dns_server,
-        });
+        let folder = shared.data_dir.as_deref();
+        let volumes = folder.map(|folder| VolumeInputs { folder, claimed, tokens, dns_server });
         resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)
     });
     let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
@@ -263,7 +252,7 @@ async fn start_container(
     spec.local_image = local_image;
     extras.apply(&mut spec);
     if let Some(name) = target_container.filter(|_| role == Role::Ephemeral) {
-        let running = newest(records, Role::App, &name).filter(|r| r.state == RunState::Running);
+        let running = newest(records, Role::App, &name).filter(|r| r.is_running());
         let missing = || config_error(format!("target container \"{name}\" is not running"));
         spec.pid = PidNamespace::Of(running.ok_or_else(missing)?.id.clone());
     }
@@ -337,9 +326,9 @@ async fn post_start(
     let hook = container.lifecycle.as_ref().and_then(|l| l.post_start.clone());
     let Some(hook) = hook.filter(|_| context.runtime.runs_processes()) else { return Ok(()) };
     let all = context.runtime.list(Some(&spec.pod.uid)).await?;
-    let record = all.iter().find(|r| {
-        r.container == spec.name && r.attempt == spec.attempt && r.state == RunState::Running
-    });
+    let record = all
+        .iter()
+        .find(|r| r.container == spec.name && r.attempt == spec.attempt && r.is_running());
     let Some(record) = record else { return Ok(()) };
     let target = target(context, container, record, &all);
     if let Err(message) = probe::hook(&target, &hook).await {

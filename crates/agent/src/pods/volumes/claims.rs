@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup;
 use quorate_node_fs::mark;
 use quorate_objects::storage::{self, VolumeDriver};
 use quorate_objects::volume_access;
@@ -58,7 +57,7 @@ pub async fn mount_sources(
     stoppable: &[ContainerInfo],
 ) -> Result<BTreeMap<String, MountSource>, StepError> {
     secrets::check_available(&context.objects.read(), pod).map_err(waiting)?;
-    let lookup = SharedLookup(context.objects.clone());
+    let lookup = context.lookup();
     let mut sources = Vec::new();
     for (volume, claim) in storage::claims_of(pod) {
         check_hold(pod, &claim, &lookup)?;
@@ -217,7 +216,7 @@ async fn prepare_mounted(
 }
 
 /// Whether the pod has a PV that is meant for one node, on shared storage that Docker mounts.
-pub fn may_move(lookup: &dyn Lookup, pod: &Pod) -> bool {
+pub fn may_move(lookup: &SharedLookup, pod: &Pod) -> bool {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claims = storage::claims_of(pod).filter_map(|(_, name)| lookup.claim(namespace, &name));
     claims.filter_map(|claim| lookup.volume(storage::volume_of(&claim)?)).any(|volume| {
@@ -244,7 +243,7 @@ pub async fn directory(
     let missing = || waiting(format!("the pod does not mount the PVC {claim}"));
     let (volume, _) =
         storage::claims_of(pod).find(|(_, name)| name == claim).ok_or_else(missing)?;
-    let lookup = SharedLookup(context.objects.clone());
+    let lookup = context.lookup();
     if csi::serves(&lookup, pod, claim) {
         return Box::pin(csi::directory(context, pod, volume)).await.map_err(waiting);
     }
@@ -344,7 +343,7 @@ fn waiting(message: impl Display) -> StepError {
 }
 
 /// The scheduler also respects a hold, but the pod may have been placed before it.
-fn check_hold(pod: &Pod, claim: &str, lookup: &dyn Lookup) -> Result<(), StepError> {
+fn check_hold(pod: &Pod, claim: &str, lookup: &SharedLookup) -> Result<(), StepError> {
     let claim = lookup.claim(pod.metadata.namespace.as_deref().unwrap_or_default(), claim);
     let held =
         claim.and_then(|claim| volume_access::holds_back(&claim, pod.metadata.labels.as_ref()));
@@ -355,7 +354,7 @@ fn source(
     pod: &Pod,
     pod_volume: &str,
     name: &str,
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     node: &str,
 ) -> Result<Resolved, StepError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -404,16 +403,8 @@ fn of_volume(
         let docker_spec = if mounted && driver.shared {
             for_pod(pod, pod_volume, claim, driver)
         } else {
-            let name = docker.name.to_owned();
-            let adopted = storage::is_adopted(volume);
-            VolumeSpec {
-                name,
-                claim,
-                driver: driver.name,
-                options: driver.options,
-                pod_uid: None,
-                adopted,
-            }
+            let (name, adopted) = (docker.name.to_owned(), storage::is_adopted(volume));
+            VolumeSpec { name, pod_uid: None, adopted, ..for_pod(pod, pod_volume, claim, driver) }
         };
         Source::DockerVolume(docker_spec)
     } else if let Some(nfs) = &spec.nfs {

@@ -3,31 +3,18 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 
-use quorate_assignments::{Assignments, SharedAssignments};
 use quorate_objects::storage::{PROVISIONER, SELECTED_NODE};
-use quorate_proto::v1;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::pods::fake::{lookup, parse};
 
 fn pod() -> Pod {
-    serde_json::from_value(json!({
+    parse(json!({
         "metadata": {"name": "p", "namespace": "default", "uid": "u"},
         "spec": {"containers": [], "volumes": [
             {"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]},
     }))
-    .unwrap()
-}
-
-fn shared(objects: &[Value]) -> SharedAssignments {
-    let mut all = Assignments::default();
-    let set = objects.iter().map(|object| v1::Object {
-        json: object.to_string().into_bytes().into(),
-        ..Default::default()
-    });
-    let message = v1::Assignments { term: 1, set: set.collect(), ..Default::default() };
-    all.apply(message).unwrap();
-    Arc::new(parking_lot::RwLock::new(all))
 }
 
 fn claim(volume: Option<&str>) -> Value {
@@ -45,31 +32,21 @@ fn volume(source: &Value) -> Value {
 }
 
 fn look(objects: &[Value]) -> Result<Source, (&'static str, String)> {
-    let lookup = SharedLookup(shared(objects));
-    source(&pod(), "data", "c", &lookup, "n1").map(|resolved| resolved.source).map_err(|error| {
-        match error {
-            StepError::Failed { reason, message } => (reason, message),
-            StepError::Runtime(error) => panic!("{error}"),
-        }
-    })
+    match source(&pod(), "data", "c", &lookup(objects), "n1") {
+        Ok(resolved) => Ok(resolved.source),
+        Err(StepError::Failed { reason, message }) => Err((reason, message)),
+        Err(StepError::Runtime(error)) => panic!("{error}"),
+    }
 }
 
 #[test]
 fn waits_for_missing_or_unbound_pvc() {
-    let cases: [(Vec<Value>, &str); 4] = [
+    for (objects, says) in [
         (vec![], "\"c\" not found"),
         (vec![claim(None)], "is not bound yet"),
         (vec![claim(Some("v"))], "\"v\" not found"),
-        (
-            vec![claim(Some("v")), {
-                let mut free = volume(&json!({}));
-                free["spec"].as_object_mut().unwrap().remove("claimRef");
-                free
-            }],
-            "is not bound to PVC",
-        ),
-    ];
-    for (objects, says) in cases {
+        (vec![claim(Some("v")), volume(&json!({"claimRef": null}))], "is not bound to PVC"),
+    ] {
         let (reason, message) = look(&objects).unwrap_err();
         assert_eq!(reason, CONTAINER_CREATING);
         assert!(message.contains(says), "{message}");
@@ -82,14 +59,8 @@ fn resolves_pvc_to_volume_source() {
         volume(&json!({"csi": {"driver": PROVISIONER, "volumeHandle": "pvc-cu",
             "volumeAttributes": {"node": node}}}))
     };
-    let spec = VolumeSpec {
-        name: "pvc-cu".into(),
-        claim: "default/c".into(),
-        driver: None,
-        options: BTreeMap::new(),
-        pod_uid: None,
-        adopted: false,
-    };
+    let spec =
+        VolumeSpec { name: "pvc-cu".into(), claim: "default/c".into(), ..Default::default() };
     assert_eq!(look(&[claim(Some("v")), docker("n1")]).unwrap(), Source::DockerVolume(spec));
     let (reason, message) = look(&[claim(Some("v")), docker("n2")]).unwrap_err();
     assert!(reason == CONFIG_ERROR && message.contains("on node n2"), "{message}");
@@ -111,7 +82,6 @@ fn nfs_pv_becomes_per_pod_docker_volume() {
     let spec = VolumeSpec {
         name: "quorate-u-data".into(),
         claim: "default/c".into(),
-        driver: None,
         options: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         pod_uid: Some("u".into()),
         adopted: false,
@@ -124,12 +94,11 @@ fn nfs_pv_becomes_per_pod_docker_volume() {
 #[test]
 fn fs_group_changes_an_export_only_with_consent() {
     let mut pod = pod();
-    pod.spec.as_mut().unwrap().security_context =
-        serde_json::from_value(json!({"fsGroup": 2000})).unwrap();
+    pod.spec.as_mut().unwrap().security_context = parse(json!({"fsGroup": 2000}));
     // The user of a PVC does not own the export.
     pod.metadata.annotations = Some([(storage::APPLY_FS_GROUP.into(), "true".into())].into());
     let decide = |volume: &Value| {
-        let lookup = SharedLookup(shared(&[claim(Some("v")), volume.clone()]));
+        let lookup = lookup(&[claim(Some("v")), volume.clone()]);
         let mut resolved = source(&pod, "data", "c", &lookup, "n1").ok().unwrap();
         let sets = sets_group(&pod, "data", resolved.allows_fs_group, &mut resolved.ignored);
         (sets, resolved.ignored.concat())
@@ -149,12 +118,12 @@ async fn fs_group_reaches_local_pv_behind_symlink() {
     symlink("disk", &link).unwrap();
     for (kind, is_changed) in [("local", true), ("hostPath", false)] {
         let object = volume(&json!({kind: {"path": link}}));
-        let object: PersistentVolume = serde_json::from_value(object).unwrap();
+        let object: PersistentVolume = parse(object);
         assert_eq!(is_local(&object), is_changed);
     }
     let (mut pod, mut ignored) = (pod(), Vec::new());
     let security = json!({"fsGroup": fs::metadata(&data).unwrap().gid()});
-    pod.spec.as_mut().unwrap().security_context = serde_json::from_value(security).unwrap();
+    pod.spec.as_mut().unwrap().security_context = parse(security);
     assert!(set_group(&Arc::new(pod), "data", &link, &mut ignored).await.is_ok());
     assert_eq!(fs::metadata(&data).unwrap().mode() & 0o2070, 0o2070, "{ignored:?}");
 }
@@ -163,7 +132,7 @@ async fn fs_group_reaches_local_pv_behind_symlink() {
 fn held_pvc_starts_only_its_holder_pod() {
     let mut held = claim(Some("v"));
     held["metadata"]["annotations"][volume_access::HOLD] = json!("restore");
-    let (lookup, mut pod) = (SharedLookup(shared(&[held])), pod());
+    let (lookup, mut pod) = (lookup(&[held]), pod());
     let refused = check_hold(&pod, "c", &lookup);
     assert!(matches!(refused, Err(StepError::Failed { reason: CONTAINER_CREATING, .. })));
     pod.metadata.labels = Some([(volume_access::OPERATION_LABEL.into(), "restore".into())].into());

@@ -87,11 +87,6 @@ mod tests {
 
     use super::*;
 
-    fn pod(security: &serde_json::Value) -> Pod {
-        serde_json::from_value(json!({"spec": {"containers": [], "securityContext": security}}))
-            .unwrap()
-    }
-
     #[test]
     fn refusal_does_not_end_the_walk() {
         let folder = tempfile::tempdir().unwrap();
@@ -168,7 +163,8 @@ mod tests {
         fs::write(&outside, "x").unwrap();
         fs::set_permissions(&outside, fs::Permissions::from_mode(0o400)).unwrap();
         std::os::unix::fs::symlink(&outside, place.join("link")).unwrap();
-        apply_fs_group(&pod(&json!({"fsGroup": own})), &place).unwrap();
+        let pod = json!({"spec": {"containers": [], "securityContext": {"fsGroup": own}}});
+        apply_fs_group(&crate::pods::fake::parse(pod), &place).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o7777;
         assert_eq!(mode(&place) & (SETGID | 0o770), SETGID | 0o770);
         assert_eq!(mode(&place.join("file")), 0o660);

@@ -31,7 +31,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Once;
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
-use quorate_assignments::lookup::Lookup;
+use quorate_assignments::SharedLookup;
 use quorate_node_fs::safe_path;
 use quorate_objects::pod_extensions::{Owner, volume_owner};
 use quorate_objects::service_account::is_token_volume;
@@ -82,7 +82,7 @@ fn volumes_of(pod: &Pod) -> impl Iterator<Item = &Volume> {
 pub fn prepare(
     data_dir: &Path,
     pod: &Pod,
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     node: &NodeValues,
     tokens: &service_account::TokenFiles,
 ) -> Result<BTreeMap<String, MountSource>, VolumeError> {
@@ -114,7 +114,7 @@ pub fn prepare(
 pub fn refresh(
     data_dir: &Path,
     pod: &Pod,
-    lookup: &dyn Lookup,
+    lookup: &SharedLookup,
     node: &NodeValues,
     tokens: &service_account::TokenFiles,
 ) -> Vec<String> {
@@ -258,7 +258,7 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, Volume
 /// The inputs from which a pod's volume files are built.
 struct Sources<'a> {
     pod: &'a Pod,
-    lookup: &'a dyn Lookup,
+    lookup: &'a SharedLookup,
     node: &'a NodeValues,
     tokens: &'a service_account::TokenFiles,
     budget: Budget,

@@ -1,33 +1,29 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::os::unix::fs::symlink;
-use std::sync::Arc;
 
-use quorate_assignments::SharedLookup;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::pods::env::NodeValues;
+use crate::pods::fake::{lookup, parse};
 use crate::pods::volumes::{prepare, refresh, remove_all};
 
 /// A pod whose containers "a" and "b" have the same mounts.
 fn pod(volumes: &Value, mounts: &Value) -> Pod {
-    serde_json::from_value(json!({"metadata": {"name": "p", "uid": "mounts-test"},
+    parse(json!({"metadata": {"name": "p", "uid": "mounts-test"},
         "spec": {"volumes": volumes, "containers": [
             {"name": "a", "volumeMounts": mounts}, {"name": "b", "volumeMounts": mounts}]}}))
-    .unwrap()
 }
 
 fn start(data_dir: &Path, pod: &Pod, index: usize) -> Result<Vec<Bind>, VolumeError> {
-    let lookup = SharedLookup(Arc::default());
-    let places = prepare(data_dir, pod, &lookup, &NodeValues::default(), &BTreeMap::new())?;
+    let places = prepare(data_dir, pod, &lookup(&[]), &NodeValues::default(), &BTreeMap::new())?;
     binds(data_dir, pod, &pod.spec.as_ref().unwrap().containers[index], &places, &BTreeMap::new())
 }
 
 fn rename_and_refresh(data_dir: &Path, pod: &mut Pod) {
     pod.metadata.name = Some("renamed".into());
-    let lookup = SharedLookup(Arc::default());
-    let errors = refresh(data_dir, pod, &lookup, &NodeValues::default(), &BTreeMap::new());
+    let errors = refresh(data_dir, pod, &lookup(&[]), &NodeValues::default(), &BTreeMap::new());
     assert!(errors.is_empty(), "{errors:?}");
 }
 

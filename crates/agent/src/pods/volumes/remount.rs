@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Pod;
-use quorate_runtime::{ContainerInfo, RunState, RuntimeError, VolumeSpec};
+use quorate_runtime::{ContainerInfo, RuntimeError, VolumeSpec};
 
 use super::paths::uid_of;
 use super::{mounter, mounts};
@@ -33,7 +33,7 @@ pub async fn release_if_broken(
     let users = mounts::users(pod, volume);
     let grace = Duration::from_secs(u64::from(grace(pod)));
     let mut stops = Vec::new();
-    for container in containers.iter().filter(|one| one.state == RunState::Running) {
+    for container in containers.iter().filter(|one| one.is_running()) {
         if users.iter().any(|(name, _)| *name == container.container) {
             let text = format!(
                 "Stopping container {}, because its mount of volume \"{volume}\" is broken",

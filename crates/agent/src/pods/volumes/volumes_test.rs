@@ -3,9 +3,10 @@
 use std::os::unix::fs::MetadataExt as _;
 
 use quorate_node_fs::make_private;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
+use crate::pods::fake::{lookup, parse};
 use crate::pods::tokens::TokenError;
 
 fn files(list: &[(&str, &str)]) -> Files {
@@ -14,17 +15,21 @@ fn files(list: &[(&str, &str)]) -> Files {
         .collect()
 }
 
+fn put(place: &Path, list: &[(&str, &str)]) {
+    write_files(place, &files(list), None, None).unwrap();
+}
+
 #[test]
 fn update_swaps_files_and_removes_old_version() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().join("v");
-    write_files(&place, &files(&[("a", "1"), ("sub/b", "2")]), None, None).unwrap();
+    put(&place, &[("a", "1"), ("sub/b", "2")]);
     assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "1");
     assert_eq!(fs::read_to_string(place.join("sub/b")).unwrap(), "2");
     let version = fs::read_link(place.join("..data")).unwrap();
-    write_files(&place, &files(&[("a", "1"), ("sub/b", "2")]), None, None).unwrap();
+    put(&place, &[("a", "1"), ("sub/b", "2")]);
     assert_eq!(fs::read_link(place.join("..data")).unwrap(), version, "nothing changed");
-    write_files(&place, &files(&[("a", "3")]), None, None).unwrap();
+    put(&place, &[("a", "3")]);
     assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "3");
     assert!(!place.join("sub").exists());
     assert!(!place.join(version).exists());
@@ -34,9 +39,9 @@ fn update_swaps_files_and_removes_old_version() {
 fn truncated_files_are_rewritten() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().join("v");
-    write_files(&place, &files(&[("a", "1")]), None, None).unwrap();
+    put(&place, &[("a", "1")]);
     fs::write(place.join("a"), "").unwrap();
-    write_files(&place, &files(&[("a", "1")]), None, None).unwrap();
+    put(&place, &[("a", "1")]);
     assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "1");
 }
 
@@ -49,10 +54,10 @@ fn planted_data_symlink_deletes_nothing_outside() {
     fs::write(other.join("file"), "x").unwrap();
     symlink(&other, place.join("..x")).unwrap();
     for planted in [other.to_str().unwrap(), "../other", "..", "..x/", "..x/../other"] {
-        write_files(&place, &files(&[("a", "1")]), None, None).unwrap();
+        put(&place, &[("a", "1")]);
         fs::remove_file(place.join("..data")).unwrap();
         symlink(planted, place.join("..data")).unwrap();
-        write_files(&place, &files(&[("a", "2")]), None, None).unwrap();
+        put(&place, &[("a", "2")]);
         assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "2", "{planted}");
         assert!(other.join("file").exists(), "{planted}");
     }
@@ -62,10 +67,8 @@ fn planted_data_symlink_deletes_nothing_outside() {
 fn rejects_file_paths_outside_volume() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["../x", "/x", "a/../../x"] {
-        assert!(
-            write_files(&folder.path().join("v"), &files(&[(name, "")]), None, None).is_err(),
-            "{name}"
-        );
+        let written = write_files(&folder.path().join("v"), &files(&[(name, "")]), None, None);
+        assert!(written.is_err(), "{name}");
     }
 }
 
@@ -94,14 +97,11 @@ fn memory_directory_is_private() {
 
 #[test]
 fn projected_volume_merges_all_sources() {
-    let lookup = quorate_assignments::SharedLookup(std::sync::Arc::default());
-    let object: Pod = serde_json::from_value(json!({
-        "metadata": {"name": "p", "namespace": "default", "labels": {"app": "x"}}}))
-    .unwrap();
-    let volume = |sources: serde_json::Value| -> Volume {
-        let value = json!({"name": "v", "projected": {"sources": sources}});
-        serde_json::from_value(value).unwrap()
-    };
+    let lookup = lookup(&[]);
+    let object: Pod = parse(json!({
+        "metadata": {"name": "p", "namespace": "default", "labels": {"app": "x"}}}));
+    let volume =
+        |list: Value| parse::<Volume>(json!({"name": "v", "projected": {"sources": list}}));
     let node = NodeValues::default();
     let good = volume(json!([
         {"downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}},
@@ -119,27 +119,22 @@ fn projected_volume_merges_all_sources() {
     assert!(error.contains("none"), "{error}");
     let token = |path: &str| volume(json!([{"serviceAccountToken": {"path": path}}]));
     assert_eq!(super::files(&token("t"), &sources).unwrap().unwrap()["t"].0, b"secret");
-    assert!(
-        super::files(&token("other"), &sources)
-            .unwrap_err()
-            .to_string()
-            .contains("token is not available")
-    );
+    let error = super::files(&token("other"), &sources).unwrap_err().to_string();
+    assert!(error.contains("token is not available"), "{error}");
 }
 
 #[test]
 fn failed_volume_does_not_block_refresh() {
     let folder = tempfile::tempdir().unwrap();
-    let lookup = quorate_assignments::SharedLookup(std::sync::Arc::default());
-    let pod: Pod = serde_json::from_value(json!({
+    let lookup = lookup(&[]);
+    let pod: Pod = parse(json!({
         "metadata": {"name": "p", "namespace": "default", "uid": "u"},
         "spec": {"containers": [], "volumes": [
             {"name": "config", "configMap": {"name": "none"}},
             {"name": "early", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}},
             {"name": "access", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}},
         ]},
-    }))
-    .unwrap();
+    }));
     let node = NodeValues::default();
     let file = |volume: &str| (volume.to_owned(), "t".to_owned());
     let place = paths::create_pod_memory(folder.path(), "u").unwrap().join("volumes/access/t");
@@ -166,13 +161,12 @@ fn failed_volume_does_not_block_refresh() {
 #[test]
 fn one_key_can_map_to_two_paths() {
     let items: Vec<KeyToPath> =
-        serde_json::from_value(json!([{"key": "k", "path": "a"}, {"key": "k", "path": "b"}]))
-            .unwrap();
+        parse(json!([{"key": "k", "path": "a"}, {"key": "k", "path": "b"}]));
     let key = "k".to_owned();
     let data = BTreeMap::from([(&key, b"1".as_slice())]);
     let sources = Sources {
         pod: &Pod::default(),
-        lookup: &quorate_assignments::SharedLookup(Default::default()),
+        lookup: &lookup(&[]),
         node: &NodeValues::default(),
         tokens: &Default::default(),
         budget: Budget::volume_files(),
@@ -202,12 +196,11 @@ fn volume_files_share_one_pod_budget() {
         |n| json!({"path": format!("f{n}"), "fieldRef": {"fieldPath": "metadata.annotations"}});
     let items: Vec<_> = (0..100).map(item).collect();
     let volume = |name| json!({"name": name, "downwardAPI": {"items": items}});
-    let pod: Pod = serde_json::from_value(json!({
+    let pod: Pod = parse(json!({
         "metadata": {"uid": "u", "annotations": {"a": "x".repeat(200_000)}},
         "spec": {"containers": [], "volumes": [volume("fits"), volume("over")]},
-    }))
-    .unwrap();
-    let lookup = quorate_assignments::SharedLookup(Default::default());
+    }));
+    let lookup = lookup(&[]);
     let folder = tempfile::tempdir().unwrap();
     let errors = refresh(folder.path(), &pod, &lookup, &NodeValues::default(), &Default::default());
     assert!(errors.len() == 1 && errors[0].starts_with("volume \"over\""), "{errors:?}");
@@ -217,7 +210,7 @@ fn volume_files_share_one_pod_budget() {
 #[test]
 fn full_disk_refuses_files_but_no_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let lookup = quorate_assignments::SharedLookup(std::sync::Arc::default());
+    let lookup = lookup(&[]);
     let disks = vec![(folder.path().to_owned(), Footprint::of_bytes(u64::MAX))];
     let disk = quorate_resources::reservation::Reservations::new(disks).into();
     let node = NodeValues { disk, ..NodeValues::default() };
@@ -227,7 +220,7 @@ fn full_disk_refuses_files_but_no_restart() {
         let items: Vec<_> = (0..count).map(item).collect();
         let spec =
             json!({"containers": [], "volumes": [{"name": "v", "downwardAPI": {"items": items}}]});
-        serde_json::from_value::<Pod>(json!({"metadata": {"uid": "u"}, "spec": spec})).unwrap()
+        parse::<Pod>(json!({"metadata": {"uid": "u"}, "spec": spec}))
     });
     let tokens = service_account::TokenFiles::default();
     let start = |pod: &Pod| prepare(folder.path(), pod, &lookup, &node, &tokens);

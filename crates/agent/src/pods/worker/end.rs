@@ -187,7 +187,7 @@ impl Worker {
             return Ok(false);
         }
         if over && !self.released {
-            let running = present.iter().find(|r| r.state == RunState::Running).map(|r| &r.id);
+            let running = present.iter().find(|r| r.is_running()).map(|r| &r.id);
             assert!(
                 running.is_none(),
                 "the volumes of pod {} must not be freed while {running:?} runs",

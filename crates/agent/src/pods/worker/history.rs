@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use quorate_fs_util::replace_file;
 use quorate_node_fs::PRIVATE_FILE_MODE;
 use quorate_objects::pod::{DISRUPTION_TARGET, condition};
-use quorate_runtime::{ContainerInfo, PodRef, Resources, Role, RunState};
+use quorate_runtime::{ContainerInfo, PodRef, Role, RunState};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -113,7 +113,7 @@ impl History {
             let superseded = peers().any(|r| {
                 r.id == old.id
                     || r.attempt == old.attempt
-                    || (r.state == RunState::Running && r.attempt < old.attempt)
+                    || (r.is_running() && r.attempt < old.attempt)
             });
             if superseded || peers().filter(|r| r.attempt > old.attempt).count() >= 2 {
                 continue;
@@ -124,7 +124,7 @@ impl History {
             }
             all.push(old);
         }
-        let begun = |r: &&ContainerInfo| r.state == RunState::Running || r.ended();
+        let begun = |r: &&ContainerInfo| r.is_running() || r.ended();
         self.known =
             all.iter().filter(|r| r.role != Role::Sandbox).filter(begun).cloned().collect();
         all
@@ -195,7 +195,6 @@ impl Exit {
             attempt: self.attempt,
             failures: self.failures,
             sandbox: self.sandbox,
-            grace: 0,
             image: self.image,
             image_id: self.image_id,
             state: if running { RunState::Running } else { ended },
@@ -205,12 +204,7 @@ impl Exit {
             exit_code: self.exit_code,
             oom_killed: self.oom_killed,
             error: self.error,
-            ip: None,
-            unready: false,
-            pid: None,
-            resources: Resources::default(),
-            log_path: None,
-            image_volumes: Vec::new(),
+            ..ContainerInfo::default()
         })
     }
 }

@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use quorate_assignments::SharedLookup;
 use quorate_network::bridge::NetworkState;
 use quorate_objects::pod::{is_deleting, is_terminal};
-use quorate_runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
+use quorate_runtime::{ContainerInfo, PodRef, Role, RuntimeError};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -271,7 +270,7 @@ impl Worker {
                 "pod {owner} is terminated, so nothing may start in it: {step:?}"
             );
         }
-        let mut running = records.iter().filter(|r| r.state == RunState::Running);
+        let mut running = records.iter().filter(|r| r.is_running());
         match step {
             Step::StartSandbox { .. } => {
                 let id = running.next().map(|r| &r.id);
@@ -417,7 +416,7 @@ impl Worker {
         let context = self.context.clone();
         let values = node_values(&context, self.status.as_ref());
         let refreshed = quorate_host::spawn_blocking(move || {
-            let lookup = SharedLookup(context.objects.clone());
+            let lookup = context.lookup();
             volumes::refresh(&folder, &pod, &lookup, &values, &tokens)
         });
         let Ok(errors) = refreshed.await else { return };

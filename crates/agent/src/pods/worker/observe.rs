@@ -227,7 +227,7 @@ fn is_final(pod: &Pod) -> bool {
 }
 
 fn any_running(records: &[ContainerInfo]) -> bool {
-    records.iter().any(|record| record.state == RunState::Running)
+    records.iter().any(|record| record.is_running())
 }
 
 fn is_started_by(step: &Step, record: &ContainerInfo) -> bool {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_objects::pod::{Resources, is_terminal, requests};
 use quorate_objects::quantity;
 use quorate_resources::{Cgroup, CgroupError, qos};
-use quorate_runtime::{ContainerInfo, HostInfo, RunState, RuntimeError};
+use quorate_runtime::{ContainerInfo, HostInfo, RuntimeError};
 use tokio::time::Instant;
 
 use crate::pods::context::Context;
@@ -127,8 +127,7 @@ impl Resize {
         let pod_changed = lists(pod_level(applied)) != lists(pod_level(pod));
         let mut restarting = false;
         for (old, new) in containers(applied).zip(containers(pod)) {
-            let running =
-                records.iter().find(|r| r.container == new.name && r.state == RunState::Running);
+            let running = records.iter().find(|r| r.container == new.name && r.is_running());
             let changed = lists(old.resources.as_ref()) != lists(new.resources.as_ref());
             let wanted = qos::container_resources(pod, new);
             if let Some(record) = running
@@ -142,10 +141,8 @@ impl Resize {
                 }
                 check_usage(record, wanted.memory_limit)?;
                 let updated = context.runtime.update(&record.id, &wanted).await;
-                updated.map_err(|source| ResizeError::Update {
-                    container: new.name.clone(),
-                    source,
-                })?;
+                let container = new.name.clone();
+                updated.map_err(|source| ResizeError::Update { container, source })?;
             }
             self.mark_applied(pod, &new.name);
         }
@@ -290,8 +287,7 @@ fn recover(host: &HostInfo, pod: &Arc<Pod>, present: &[ContainerInfo]) -> Arc<Po
     for container in containers_mut(&mut result) {
         let both = [&status.init_container_statuses, &status.container_statuses];
         let shown = both.into_iter().flatten().flatten().find(|s| s.name == container.name);
-        let running =
-            present.iter().find(|r| r.container == container.name && r.state == RunState::Running);
+        let running = present.iter().find(|r| r.container == container.name && r.is_running());
         if let Some(resources) = shown.and_then(|shown| shown.resources.clone()) {
             container.resources =
                 Some(unenforced::restore(host, resources, container.resources.as_ref()));
@@ -343,16 +339,11 @@ fn check_fit(
     }
     let (wanted, node) = (requests(pod), context.resources.allocatable);
     let mut result = Ok(());
-    for (name, wanted, held, used, allocatable) in [
-        ("cpu (millicores)", wanted.cpu_millis, held.cpu_millis, used.cpu_millis, node.cpu_millis),
-        (
-            "memory (bytes)",
-            wanted.memory_bytes,
-            held.memory_bytes,
-            used.memory_bytes,
-            node.memory_bytes,
-        ),
-    ] {
+    let cpu = [wanted, held, used].map(|one| one.cpu_millis);
+    let memory = [wanted, held, used].map(|one| one.memory_bytes);
+    for (name, [wanted, held, used], allocatable) in
+        [("cpu (millicores)", cpu, node.cpu_millis), ("memory (bytes)", memory, node.memory_bytes)]
+    {
         if wanted <= held || wanted.saturating_add(used) <= allocatable {
             continue;
         }

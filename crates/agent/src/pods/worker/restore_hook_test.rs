@@ -39,25 +39,25 @@ fn says(outbox: &Outbox, text: &str) -> bool {
 
 #[tokio::test]
 async fn hook_repeats_until_it_succeeds() {
-    let (mut node, data, live) = (fixture(Arc::default()), restored(), TempDir::new().unwrap());
+    let (mut node, data, live) = (fixture(), restored(), TempDir::new().unwrap());
     node.manager.assign(&[user("p", &["web", "db"], &[&data, &live])]);
-    node.until("the hook", |fake, _| running(fake, HOOK)).await;
+    node.until_running(&[HOOK]).await;
     let spec = node.fake.state.lock().container_specs[0].clone();
     assert_eq!(spec.args, ["load $(ls)"]);
     assert!(spec.env.iter().any(|one| one == "QUORATE_RESTORED_CHANGED=/0"));
     assert!(!spec.binds[0].read_only && spec.binds[1].read_only);
     node.fake.exit(HOOK, 3);
     node.until("its output", |_, outbox| says(outbox, "Its output: hello")).await;
-    node.until("a retry", |fake, _| running(fake, HOOK)).await;
+    node.until_running(&[HOOK]).await;
     assert_eq!(starts(&node.fake, "web") + starts(&node.fake, "db"), 0);
     node.fake.exit(HOOK, 0);
-    node.until("started", |fake, _| running(fake, "web") && running(fake, "db")).await;
+    node.until_running(&["web", "db"]).await;
     assert!(!restore_marker::exists(data.path()).unwrap());
 }
 
 #[tokio::test]
 async fn replicas_share_one_hook() {
-    let (mut node, data) = (fixture(Arc::default()), restored());
+    let (mut node, data) = (fixture(), restored());
     node.manager.assign(&["a", "b"].map(|name| user(name, &["db"], &[&data])));
     node.until("one waits", |fake, outbox| running(fake, HOOK) && says(outbox, "another pod"))
         .await;
@@ -70,16 +70,16 @@ async fn replicas_share_one_hook() {
 async fn hook_added_later_never_runs() {
     let data = restored();
     for container in ["web", "db"] {
-        let mut node = fixture(Arc::default());
+        let mut node = fixture();
         node.manager.assign(&[user(container, &[container], &[&data])]);
-        node.until("started", |fake, _| running(fake, container)).await;
+        node.until_running(&[container]).await;
         assert_eq!(starts(&node.fake, HOOK), 0);
     }
 }
 
 #[tokio::test]
 async fn hook_refuses_modified_volume() {
-    let (mut node, data) = (fixture(Arc::default()), restored());
+    let (mut node, data) = (fixture(), restored());
     std::fs::write(data.path().join("rows"), "written under release 0.3").unwrap();
     node.manager.assign(&[user("p", &["db"], &[&data])]);
     node.until("refused", |_, outbox| says(outbox, "/0 was modified after its restore")).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_csi::Scope;
-use quorate_runtime::{ContainerInfo, Role, RunState};
+use quorate_runtime::{ContainerInfo, Role};
 use tokio::time::Instant;
 
 use super::{RESYNC_INTERVAL, Synced, Worker};
@@ -33,7 +33,7 @@ impl Worker {
     ) -> Synced {
         if !is_over(pod, records, &self.memory) {
             // Record the kill, so that exiting with 0 on SIGTERM is not mistaken for completion.
-            let running = records.iter().filter(|r| r.state == RunState::Running);
+            let running = records.iter().filter(|r| r.is_running());
             for record in running.filter(|record| record.role != Role::Sandbox) {
                 if record.role == Role::App && restart_policy(pod, &record.container) == "Never" {
                     self.memory.termination = Some(Termination::Shutdown);

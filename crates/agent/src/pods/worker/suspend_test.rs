@@ -40,7 +40,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn pods_stop_by_priority_and_resume_without_backoff() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let pods =
         [ranked("db", "Always", 9), ranked("job", "Never", 5), ranked("web", "OnFailure", 0)];
     fixture.assign_all(&pods);
@@ -67,7 +67,7 @@ async fn pods_stop_by_priority_and_resume_without_backoff() {
     fake.state.lock().records.iter_mut().for_each(|record| record.exit_code = 0);
     let mut booted = fixture_in(fake, folder);
     booted.assign_all(&pods);
-    booted.until("running again", |fake, _| running(fake, "db") && running(fake, "web")).await;
+    booted.until_running(&["db", "web"]).await;
     booted.until("the Job's pod", |_, outbox| status_of(outbox, "job")["phase"] == "Failed").await;
     let specs = booted.fake.state.lock().container_specs.clone();
     assert_eq!(specs.iter().map(|spec| spec.failures).collect::<Vec<_>>(), [0; 5]);
@@ -75,11 +75,11 @@ async fn pods_stop_by_priority_and_resume_without_backoff() {
 
 #[tokio::test]
 async fn draining_defers_pod_stops_and_starts() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let (mut web, mut old) = (ranked("web", "Always", 0), ranked("old", "Always", 0));
     set_condition(&mut web, NODE_UNAVAILABLE, "True", Some(REPLACING), None);
     fixture.assign_all(&[web.clone(), old.clone()]);
-    fixture.until("running", |fake, _| running(fake, "web") && running(fake, "old")).await;
+    fixture.until_running(&["web", "old"]).await;
     let context = fixture.manager.context.clone();
     context.shutdown.set_has_leader(true);
     let request = fixture.shut_down(300);
@@ -96,17 +96,17 @@ async fn draining_defers_pod_stops_and_starts() {
     fixture.until("stopped", |_, _| request.is_finished()).await;
     assert!(!["web", "old", "late"].iter().any(|name| running(&fixture.fake, name)));
     request_shutdown(fixture.folder.path(), ShutdownRequest::Cancel).await.unwrap();
-    fixture.until("resumed", |fake, _| running(fake, "late")).await;
+    fixture.until_running(&["late"]).await;
 }
 
 #[tokio::test]
 async fn node_grace_period_caps_pod_grace_period() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let mut slow = ranked("slow", "Always", 0);
     slow.spec.as_mut().unwrap().termination_grace_period_seconds = Some(i64::from(u32::MAX));
     set_condition(&mut slow, NODE_UNAVAILABLE, "True", Some(REPLACING), None);
     fixture.assign_all(&[slow]);
-    fixture.until("running", |fake, _| running(fake, "slow")).await;
+    fixture.until_running(&["slow"]).await;
     let request = fixture.shut_down(2);
     fixture.until("stopped", |_, _| request.is_finished()).await;
     assert_eq!(fixture.fake.state.lock().graces, [Duration::from_secs(2), Duration::ZERO]);

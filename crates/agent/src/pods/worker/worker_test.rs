@@ -1,10 +1,11 @@
 //! Worker tests over the fake runtime. They share the manager tests' fixture.
 
 use super::*;
+use crate::pods::outbox::Batch;
 
 fn with_spec(spec: Value) -> Pod {
     let mut object = pod("p", "Always", &[]);
-    object.spec = serde_json::from_value(spec).unwrap();
+    object.spec = parse(spec);
     object.spec.as_mut().unwrap().automount_service_account_token = Some(false);
     object
 }
@@ -15,17 +16,8 @@ fn condition<'a>(status: &'a Value, kind: &str) -> &'a Value {
 }
 
 impl Fixture {
-    async fn until_status(&mut self, what: &str, done: impl Fn(&Value) -> bool) -> Value {
-        self.until(what, |_, outbox| told(outbox).is_some_and(|(status, _)| done(&status))).await;
-        told(&self.outbox).unwrap().0
-    }
-
     async fn until_ready(&mut self) -> Value {
         self.until_status("ready", |status| condition(status, "Ready")["status"] == "True").await
-    }
-
-    fn assign(&mut self, object: &Pod) {
-        self.manager.assign(&[Arc::new(object.clone())]);
     }
 
     fn starts(&self) -> usize {
@@ -36,12 +28,12 @@ impl Fixture {
 #[tokio::test]
 async fn pruned_containers_do_not_rerun() {
     for from_file in [true, false] {
-        let mut first = fixture(Arc::default());
+        let mut first = fixture();
         let mut object = with_spec(json!({"restartPolicy": "Never",
             "initContainers": [{"name": "i", "image": "img:1"}],
             "containers": [{"name": "a", "image": "img:1"}, {"name": "b", "image": "img:1"}]}));
         first.assign(&object);
-        first.until("initializing", |fake, _| running(fake, "i")).await;
+        first.until_running(&["i"]).await;
         first.fake.exit("i", 0);
         first.until_ready().await;
         first.fake.exit("a", 3);
@@ -54,9 +46,10 @@ async fn pruned_containers_do_not_rerun() {
         let Fixture { fake, folder, manager, .. } = first;
         drop(manager);
         if !from_file {
-            object.status = serde_json::from_value(before.clone()).unwrap();
+            object.status = parse(before.clone());
         }
-        let mut second = if from_file { fixture_in(fake, folder) } else { fixture(fake) };
+        let folder = if from_file { folder } else { tempfile::tempdir().unwrap() };
+        let mut second = fixture_in(fake, folder);
         second.assign(&object);
         let after = second.until_status("recovered", exited).await;
         sync_pod(&mut second, false).await;
@@ -68,7 +61,7 @@ async fn pruned_containers_do_not_rerun() {
 
 #[tokio::test(start_paused = true)]
 async fn reports_unready_during_slow_liveness_kill() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let exec = json!({"command": ["x"]});
     fixture.assign(&with_spec(json!({"containers": [{"name": "a", "image": "img:1",
         "livenessProbe": {"exec": exec, "periodSeconds": 1, "failureThreshold": 1,
@@ -93,7 +86,7 @@ fn sized(cpu: &str, memory: &str) -> Pod {
 
 #[tokio::test(start_paused = true)]
 async fn resize_waits_for_capacity_and_follows_policy() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let limits = |status: &Value| status["containerStatuses"][0]["resources"]["limits"].clone();
     let mut other = sized("1", "64Mi");
     other.metadata = pod("other", "Never", &[]).metadata;
@@ -127,11 +120,10 @@ async fn does_not_resize_older_agents_container() {
     let mut old = record("p", Role::App, "a", 0);
     (old.resources.cpu.shares, old.resources.cpu.quota) = (Some(1024), Some(50_000));
     old.resources.memory_limit = Some(64 << 20);
-    let mut fixture = fixture(Arc::default());
-    let before = vec![record("p", Role::Sandbox, "", 0), old];
-    fixture.fake.state.lock().records.clone_from(&before);
+    let before = [record("p", Role::Sandbox, "", 0), old];
+    let mut fixture = fixture_with(&before);
     let mut object = sized("500m", "64Mi");
-    object.status = serde_json::from_value(json!({"phase": "Running"})).unwrap();
+    object.status = parse(json!({"phase": "Running"}));
     fixture.assign(&object);
     fixture.until_ready().await;
     sync_pod(&mut fixture, false).await;
@@ -140,7 +132,7 @@ async fn does_not_resize_older_agents_container() {
 
 #[tokio::test]
 async fn reports_invalid_image_name_until_fixed() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let named = |image: &str| with_spec(json!({"containers": [{"name": "a", "image": image}]}));
     fixture.assign(&named("Img:1"));
     let invalid =
@@ -152,7 +144,7 @@ async fn reports_invalid_image_name_until_fixed() {
 
 #[tokio::test]
 async fn changed_image_runs_to_completion_without_restart_policy() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let named = |image: &str| {
         with_spec(json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": image}]}))
     };
@@ -168,7 +160,7 @@ async fn changed_image_runs_to_completion_without_restart_policy() {
 
 #[tokio::test(start_paused = true)]
 async fn deletion_interrupts_post_start_hook() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     fixture.fake.state.lock().exec_takes = Duration::from_secs(100_000);
     fixture.assign(&with_spec(json!({"containers": [{"name": "a", "image": "img:1",
         "lifecycle": {"postStart": {"exec": {"command": ["x"]}}}}]})));
@@ -179,7 +171,7 @@ async fn deletion_interrupts_post_start_hook() {
 
 #[tokio::test]
 async fn starts_without_selinux_and_warns() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     fixture.assign(&with_spec(json!({"securityContext": {"seLinuxOptions": {"level": "s0"}},
         "containers": [{"name": "a", "image": "img:1"}]})));
     fixture.until_ready().await;
@@ -189,15 +181,12 @@ async fn starts_without_selinux_and_warns() {
 
 #[tokio::test(start_paused = true)]
 async fn pre_stop_sleep_counts_against_grace_period() {
-    let mut fixture = fixture(Arc::default());
-    let mut object = with_spec(json!({"terminationGracePeriodSeconds": 30, "containers": [
+    let mut fixture = fixture();
+    let object = with_spec(json!({"terminationGracePeriodSeconds": 30, "containers": [
         {"name": "a", "image": "img:1", "lifecycle": {"preStop": {"sleep": {"seconds": 5}}}}]}));
     fixture.assign(&object);
     fixture.until_ready().await;
-    object.metadata.deletion_timestamp =
-        serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
-    object.metadata.deletion_grace_period_seconds = Some(30);
-    fixture.assign(&object);
+    fixture.assign(&deleted(object, 30));
     fixture.until("stopped", |fake, _| !running(fake, "a")).await;
     let left = fixture.fake.state.lock().graces[0].as_secs();
     assert!((24..=25).contains(&left), "{left}");
@@ -213,10 +202,10 @@ async fn taken_host_port_fails_only_a_new_pod() {
         object.metadata.resource_version = Some(revision.to_owned());
         object
     };
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     confirm(&fixture.objects, &[]);
     let mut started = with_port("started", "3");
-    started.status = serde_json::from_value(json!({"startTime": "2026-01-01T00:00:00Z"})).unwrap();
+    started.status = parse(json!({"startTime": "2026-01-01T00:00:00Z"}));
     fixture.manager.assign(&[with_port("new", "1"), started].map(Arc::new));
     let refused = |outbox: &Outbox| {
         outbox.batch().into_iter().flat_map(|batch| batch.pods).any(|one| {
@@ -230,34 +219,27 @@ async fn taken_host_port_fails_only_a_new_pod() {
 
 #[tokio::test]
 async fn wrong_host_path_type_is_a_failed_mount() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     let host = json!({"path": fixture.folder.path(), "type": "File"});
     fixture
         .assign(&with_spec(json!({"volumes": [{"name": "v", "hostPath": host}], "containers": [
         {"name": "a", "image": "img:1", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]})));
-    fixture
-        .until("reported", |_, outbox| {
-            let mut events = outbox.batch().into_iter().flat_map(|batch| batch.events);
-            events.any(|one| one.reason == "FailedMount")
-        })
-        .await;
+    let failed = |batch: Batch| batch.events.iter().any(|one| one.reason == "FailedMount");
+    fixture.until("reported", |_, outbox| outbox.batch().is_some_and(failed)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn deletion_waits_briefly_for_a_start_in_the_engine() {
-    let mut fixture = fixture(Arc::default());
+    let mut fixture = fixture();
     // The hook keeps the step in flight.
     fixture.fake.state.lock().exec_takes = Duration::from_secs(100_000);
-    let mut object = with_spec(json!({"containers": [{"name": "a", "image": "img:1",
+    let object = with_spec(json!({"containers": [{"name": "a", "image": "img:1",
         "lifecycle": {"postStart": {"exec": {"command": ["x"]}}}}]}));
     fixture.assign(&object);
     fixture.until("starting", |fake, _| fake.state.lock().execs > 0).await;
     fixture.fake.state.lock().records.last_mut().unwrap().state = RunState::Created;
-    object.metadata.deletion_timestamp =
-        serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
-    object.metadata.deletion_grace_period_seconds = Some(1);
     let begun = Instant::now();
-    fixture.assign(&object);
+    fixture.assign(&deleted(object, 1));
     fixture.until("removed", |fake, _| fake.records().is_empty()).await;
     assert!(begun.elapsed() >= Duration::from_secs(5));
 }

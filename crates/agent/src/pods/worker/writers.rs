@@ -6,8 +6,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
-use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup as _;
 use quorate_objects::pod::is_deleting;
 use quorate_objects::pod_data::{self, Data};
 use quorate_objects::{storage, volume_access};
@@ -75,7 +73,7 @@ impl Writers {
 }
 
 fn exclusive_claims(context: &Context, pod: &Pod) -> Vec<String> {
-    let lookup = SharedLookup(context.objects.clone());
+    let lookup = context.lookup();
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let is_exclusive = |name: &String| {
         lookup.claim(namespace, name).is_some_and(|it| storage::is_for_one_pod(&it))
@@ -120,7 +118,7 @@ pub(super) fn may_be_replaced(context: &Context, pod: &Pod) -> bool {
     if context.objects.read().is_confirmed() {
         return false;
     }
-    let lookup = SharedLookup(context.objects.clone());
+    let lookup = context.lookup();
     pod_data::written(pod).iter().any(|data| match data {
         Data::Claim { namespace, name } => lookup
             .claim(namespace, name)

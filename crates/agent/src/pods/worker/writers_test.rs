@@ -12,35 +12,33 @@ fn writer(name: &str, mut volume: Value) -> Arc<Pod> {
 
 #[tokio::test]
 async fn successor_awaits_force_deleted_pod() {
-    let mut node = fixture(Arc::default());
+    let mut node = fixture();
     let data = tempfile::tempdir_in("/tmp").unwrap();
     let [old, peer, new] =
         ["old", "peer", "new"].map(|name| writer(name, json!({"hostPath": {"path": data.path()}})));
     node.manager.assign(&[old, peer.clone()]);
-    node.until("sharing", |fake, _| running(fake, "old") && running(fake, "peer")).await;
+    node.until_running(&["old", "peer"]).await;
     node.fake.state.lock().stop_takes = Duration::from_millis(500);
     node.manager.assign(&[peer, new]);
-    node.until("succeeded", |fake, _| running(fake, "new")).await;
+    node.until_running(&["new"]).await;
     assert!(!running(&node.fake, "old"));
 }
 
 #[tokio::test]
 async fn restarted_agent_awaits_orphans() {
-    let mut node = fixture(Arc::default());
+    let mut node = fixture();
     let data = tempfile::tempdir_in("/tmp").unwrap();
     let orphan = record("old", Role::App, "old", 0);
     node.fake.state.lock().records.push(orphan.clone());
     node.manager.assign(&[writer("p", json!({"hostPath": {"path": data.path()}}))]);
-    let says_why = |status: Value| status.to_string().contains("a deleted pod may still write");
-    node.until("waiting", |_, outbox| told(outbox).is_some_and(|(status, _)| says_why(status)))
-        .await;
+    node.until_status("waiting", |s| s.to_string().contains("a deleted pod may still write")).await;
     node.manager.remove_orphans(&[orphan]);
-    node.until("started", |fake, _| running(fake, "p")).await;
+    node.until_running(&["p"]).await;
 }
 
 #[tokio::test]
 async fn read_write_once_pod_admits_one() {
-    let node = fixture(Arc::default());
+    let node = fixture();
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "d", "namespace": "default", "uid": "d"},
         "spec": {"accessModes": ["ReadWriteOncePod"]}});

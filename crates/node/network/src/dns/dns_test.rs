@@ -51,10 +51,13 @@ fn question(name: &str, kind: RecordType) -> Vec<u8> {
     message.to_vec().unwrap()
 }
 
+async fn answer(resolver: &Resolver, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    resolver.answer(query, Ipv4Addr::LOCALHOST, transport).await
+}
+
 async fn ask(resolver: &Resolver, name: &str, kind: RecordType) -> Message {
-    let response =
-        resolver.answer(&question(name, kind), Ipv4Addr::LOCALHOST, Transport::Udp).await.unwrap();
-    Message::from_vec(&response).unwrap()
+    let response = answer(resolver, &question(name, kind), Transport::Udp).await;
+    Message::from_vec(&response.unwrap()).unwrap()
 }
 
 /// Starts an upstream server that responds with `code`, and returns its port.
@@ -101,11 +104,8 @@ async fn answers_every_record_type() {
     let version = ask(&resolver, "dns-version.cluster.local.", RecordType::TXT).await;
     assert_eq!(version.answers[0].data, RData::TXT(TXT::new(vec!["1.1.0".into()])));
     assert_eq!(ask(&resolver, "cluster.local.", RecordType::SOA).await.answers.len(), 1);
-    assert_eq!(resolver.answer(b"nonsense", Ipv4Addr::LOCALHOST, Transport::Udp).await, None);
-    assert_eq!(
-        resolver.answer(&found.to_vec().unwrap(), Ipv4Addr::LOCALHOST, Transport::Udp).await,
-        None
-    );
+    assert_eq!(answer(&resolver, b"nonsense", Transport::Udp).await, None);
+    assert_eq!(answer(&resolver, &found.to_vec().unwrap(), Transport::Udp).await, None);
 }
 
 #[tokio::test]
@@ -127,14 +127,11 @@ async fn negative_answers_carry_the_soa_record() {
 async fn truncates_large_response_only_over_udp() {
     let (_dir, resolver) = resolver(None);
     let query = question("many.default.svc.cluster.local.", RecordType::A);
-    let udp = resolver.answer(&query, Ipv4Addr::LOCALHOST, Transport::Udp).await.unwrap();
+    let udp = answer(&resolver, &query, Transport::Udp).await.unwrap();
     assert!(udp.len() <= 512);
     let udp = Message::from_vec(&udp).unwrap();
     assert!(udp.metadata.truncation && udp.answers.len() > 10, "{udp:?}");
-    let tcp = Message::from_vec(
-        &resolver.answer(&query, Ipv4Addr::LOCALHOST, Transport::Tcp).await.unwrap(),
-    )
-    .unwrap();
+    let tcp = Message::from_vec(&answer(&resolver, &query, Transport::Tcp).await.unwrap()).unwrap();
     assert_eq!((tcp.metadata.truncation, tcp.answers.len()), (false, 200));
 }
 
@@ -175,7 +172,7 @@ async fn cluster_names_resolve_at_upstream_limit() {
     assert_eq!(Message::from_vec(&udp).unwrap().answers.len(), 1);
     assert_eq!(udp, tcp);
     let foreign = question("example.org.", RecordType::A);
-    assert_eq!(resolver.answer(&foreign, Ipv4Addr::LOCALHOST, Transport::Udp).await, None);
+    assert_eq!(answer(&resolver, &foreign, Transport::Udp).await, None);
 }
 
 #[tokio::test]

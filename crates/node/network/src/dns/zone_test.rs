@@ -28,6 +28,11 @@ pub(crate) fn sample() -> Records {
     let target = json!([{"name": "http", "port": 8080, "protocol": "TCP"}]);
     let alias = |name: &str| json!({"type": "ExternalName", "externalName": name});
     let unready = json!([{"addresses": ["10.2.0.9"], "conditions": {"ready": false}}]);
+    let db = json!([
+        {"addresses": ["10.2.0.1"], "hostname": "db-0", "conditions": {"ready": true}},
+        {"addresses": ["10.2.0.2"], "conditions": {"ready": true}},
+        {"addresses": ["10.2.0.3"], "hostname": "db-2", "conditions": {"ready": false}},
+    ]);
     let many: Vec<Value> =
         (0..200).map(|n| json!({"addresses": [format!("10.3.0.{n}")]})).collect();
     build(
@@ -43,15 +48,7 @@ pub(crate) fn sample() -> Records {
             service("round", alias("round.default.svc.cluster.local")),
         ],
         &[
-            slice(
-                "db",
-                &target,
-                json!([
-                    {"addresses": ["10.2.0.1"], "hostname": "db-0", "conditions": {"ready": true}},
-                    {"addresses": ["10.2.0.2"], "conditions": {"ready": true}},
-                    {"addresses": ["10.2.0.3"], "hostname": "db-2", "conditions": {"ready": false}},
-                ]),
-            ),
+            slice("db", &target, db),
             // An endpoint can be in two slices.
             slice("db", &target, json!([{"addresses": ["10.2.0.2"]}])),
             slice("none", &target, unready.clone()),
@@ -71,23 +68,19 @@ fn in_default(name: &str) -> String {
     format!("{name}.default.svc.cluster.local")
 }
 
-fn ips(list: &[[u8; 4]]) -> BTreeSet<Ipv4Addr> {
-    list.iter().map(|ip| Ipv4Addr::from(*ip)).collect()
-}
-
 #[test]
 fn services_and_ready_endpoints_have_addresses() {
     for (name, expected) in [
-        ("Web", ips(&[[10, 1, 0, 5]])),
-        ("db", ips(&[[10, 2, 0, 1], [10, 2, 0, 2]])),
-        ("db-0.db", ips(&[[10, 2, 0, 1]])),
-        ("10-2-0-2.db", ips(&[[10, 2, 0, 2]])),
-        ("early", ips(&[[10, 2, 0, 9]])),
+        ("Web", answer(&["10.1.0.5"])),
+        ("db", answer(&["10.2.0.1", "10.2.0.2"])),
+        ("db-0.db", answer(&["10.2.0.1"])),
+        ("10-2-0-2.db", answer(&["10.2.0.2"])),
+        ("early", answer(&["10.2.0.9"])),
     ] {
-        assert_eq!(look_up(&in_default(name)), Answer::Addresses(expected), "{name}");
+        assert_eq!(look_up(&in_default(name)), expected, "{name}");
     }
     let pod = look_up("10-9-8-7.default.pod.cluster.local");
-    assert_eq!(pod, Answer::Addresses(ips(&[[10, 9, 8, 7]])));
+    assert_eq!(pod, answer(&["10.9.8.7"]));
     assert_eq!(look_up(&in_default("out")), Answer::Alias("example.org".into()));
 }
 
@@ -96,7 +89,7 @@ fn resolves_srv_by_port_and_service_name() {
     let record = |name: &str, port: u16, ip: [u8; 4]| Srv {
         port,
         target: in_default(name),
-        addresses: ips(&[ip]),
+        addresses: [ip.into()].into(),
     };
     let ports = |name: &str| Zone::new(sample()).look_up(&in_default(name), RecordType::SRV);
     assert_eq!(ports("_http._tcp.web"), Answer::Ports(vec![record("web", 80, [10, 1, 0, 5])]));
@@ -144,13 +137,9 @@ fn answer(list: &[&str]) -> Answer {
 
 #[test]
 fn aliases_are_namespaced_and_never_shadow_services() {
+    let aliases = "My_DB, db.local,both,idle,web";
     let services = [
-        annotated(
-            "db",
-            json!({"clusterIP": "None"}),
-            "dns-aliases",
-            "My_DB, db.local,both,idle,web",
-        ),
+        annotated("db", json!({"clusterIP": "None"}), "dns-aliases", aliases),
         annotated("web", json!({"clusterIP": "10.1.0.5"}), "dns-aliases", "both,api.other,a.b.c"),
         service("idle", json!({"clusterIP": "None"})),
     ];
@@ -214,7 +203,7 @@ fn bare_names_resolve_only_in_client_namespace() {
 
 #[test]
 fn server_has_usual_name_unless_a_service_has_it() {
-    let answer = |services: &[Arc<Service>]| {
+    let find = |services: &[Arc<Service>]| {
         let mut records = build(services, &[], BTreeSet::new());
         records.name_server(services, Ipv4Addr::new(10, 2, 0, 1));
         Zone::new(records).look_up("kube-dns.kube-system.svc.cluster.local", RecordType::A)
@@ -224,9 +213,9 @@ fn server_has_usual_name_unless_a_service_has_it() {
         own.metadata.namespace = Some("kube-system".into());
         [Arc::new(own)]
     };
-    assert_eq!(answer(&[]), Answer::Addresses(ips(&[[10, 2, 0, 1]])));
-    assert_eq!(answer(&own("10.1.0.10")), Answer::Addresses(ips(&[[10, 1, 0, 10]])));
-    assert_eq!(answer(&own("None")), Answer::NxDomain);
+    assert_eq!(find(&[]), answer(&["10.2.0.1"]));
+    assert_eq!(find(&own("10.1.0.10")), answer(&["10.1.0.10"]));
+    assert_eq!(find(&own("None")), Answer::NxDomain);
 }
 
 #[test]
@@ -248,9 +237,9 @@ fn compose_services_have_swarm_names() {
     let zone = Zone::new(build(&[Arc::new(db)], &slices, BTreeSet::new()));
     let find = |name: &str| zone.look_up(&in_default(name), RecordType::A);
     for name in ["tasks.my-db", "tasks.my_db", "tasks.my_shop_my_db"] {
-        assert_eq!(find(name), Answer::Addresses(ips(&[[10, 2, 0, 1], [10, 2, 0, 2]])), "{name}");
+        assert_eq!(find(name), answer(&["10.2.0.1", "10.2.0.2"]), "{name}");
     }
-    assert_eq!(find("my_shop_my_db"), Answer::Addresses(ips(&[[10, 1, 0, 7]])));
+    assert_eq!(find("my_shop_my_db"), answer(&["10.1.0.7"]));
     assert_eq!(find("tasks.other_my_db"), Answer::NxDomain);
     assert_eq!(look_up(&in_default("tasks.web")), Answer::NxDomain, "not a Compose service");
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use quorate_netlink as netlink;
 use quorate_netlink::netns::Namespace;
 use quorate_netlink::{NetlinkError, links};
-use quorate_runtime::{ContainerInfo, Role, RunState};
+use quorate_runtime::{ContainerInfo, Role};
 use tracing::{debug, warn};
 
 /// Cap on the detected MTU. Jumbo frames are opt-in, because every node and path must support them.
@@ -49,7 +49,7 @@ pub async fn apply(records: &[ContainerInfo], bridge: &str, mtu: u32) {
     let Some(bridge) = netlink::link_index(bridge) else { return };
     // Host-network sandboxes have no IP.
     let has_network = |record: &&ContainerInfo| {
-        record.role == Role::Sandbox && record.state == RunState::Running && record.ip.is_some()
+        record.role == Role::Sandbox && record.is_running() && record.ip.is_some()
     };
     for record in records.iter().filter(has_network) {
         let Some(Ok(namespace)) = record.pid.map(Namespace::of_process) else { continue };

@@ -20,7 +20,7 @@ use quorate_assignments::SharedAssignments;
 use quorate_assignments::policies::Policies;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::node::NFTABLES_FAILED;
-use quorate_runtime::{Role, RunState, Runtime, RuntimeError};
+use quorate_runtime::{Role, Runtime, RuntimeError};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -342,7 +342,7 @@ impl SyncTask {
         let records = records.map_err(|source| PolicyError::ListSandboxes { source })?;
         let mut sandboxes = self.enforcer.sandboxes.lock();
         for record in records {
-            let running = record.role == Role::Sandbox && record.state == RunState::Running;
+            let running = record.role == Role::Sandbox && record.is_running();
             if let Some(ip) = record.ip.and_then(ipv4).filter(|_| running) {
                 sandboxes.entry(ip).or_insert(record.pod.uid);
             }

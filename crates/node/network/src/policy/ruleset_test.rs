@@ -26,12 +26,8 @@ fn table_with(spec: Value, hosts: &[u8], included: bool) -> Table {
         Sandbox { ip: Ipv4Addr::new(10, 1, 0, *host), pod: Some(pod), isolation }
     };
     let sandboxes: Vec<Sandbox> = hosts.iter().map(sandbox).collect();
-    build(
-        PodNetwork { bridge: "qr0", cidr: "10.1.0.0/24".parse().unwrap() },
-        &policies,
-        |_| included,
-        &sandboxes,
-    )
+    let network = PodNetwork { bridge: "qr0", cidr: "10.1.0.0/24".parse().unwrap() };
+    build(network, &policies, |_| included, &sandboxes)
 }
 
 #[test]

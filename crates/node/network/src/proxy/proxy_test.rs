@@ -74,6 +74,14 @@ fn start_with(table: Table, limiter: ConnectionLimiter) -> Fixture {
     Fixture { table: sender, problems, cancel, task }
 }
 
+/// Starts a proxy with one frontend, and returns its address once it listens.
+async fn serving(backends: &[SocketAddr]) -> (Fixture, SocketAddr) {
+    let address = dead();
+    let fixture = start(Table::from([(address, frontend(backends))]));
+    until_open(address).await;
+    (fixture, address)
+}
+
 async fn until_open(address: SocketAddr) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
     while TcpStream::connect(address).await.is_err() {
@@ -85,9 +93,7 @@ async fn until_open(address: SocketAddr) {
 #[tokio::test]
 async fn balances_around_dead_endpoint() {
     let (one, two, gone) = (server("one").await, server("two").await, dead());
-    let address = dead();
-    let fixture = start(Table::from([(address, frontend(&[one, two, gone]))]));
-    until_open(address).await;
+    let (fixture, address) = serving(&[one, two, gone]).await;
     let mut answers = BTreeMap::new();
     for _ in 0..60 {
         *answers.entry(ask(address).await.unwrap()).or_insert(0) += 1;
@@ -107,22 +113,17 @@ async fn balances_around_dead_endpoint() {
 
 #[tokio::test]
 async fn holds_client_until_endpoint_appears() {
-    let address = dead();
-    let fixture = start(Table::from([(address, frontend(&[]))]));
-    until_open(address).await;
+    let (fixture, address) = serving(&[]).await;
     let asking = tokio::spawn(ask(address));
     let late = server("late").await;
     fixture.table.send_replace(Table::from([(address, frontend(&[late]))]));
     assert_eq!(asking.await.unwrap().unwrap(), "late:5");
-    fixture.cancel.cancel();
 }
 
 #[tokio::test]
 async fn idle_connection_to_lost_endpoint_is_reset() {
     let (one, two) = (server("one").await, server("two").await);
-    let address = dead();
-    let fixture = start(Table::from([(address, frontend(&[one]))]));
-    until_open(address).await;
+    let (fixture, address) = serving(&[one]).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     // Once a later connection has been served, `stream` has reached its endpoint too.
     assert_eq!(ask(address).await.unwrap(), "one:5");
@@ -131,15 +132,12 @@ async fn idle_connection_to_lost_endpoint_is_reset() {
     let read = tokio::time::timeout(Duration::from_secs(10), stream.read_u8()).await.unwrap();
     assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     assert_eq!(ask(address).await.unwrap(), "two:5");
-    fixture.cancel.cancel();
 }
 
 #[tokio::test]
 async fn open_connection_survives_endpoint_change() {
     let (one, two) = (server("one").await, server("two").await);
-    let address = dead();
-    let fixture = start(Table::from([(address, frontend(&[one]))]));
-    until_open(address).await;
+    let (fixture, address) = serving(&[one]).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"first").await.unwrap();
     // Once a later connection has been served, `stream` has reached its endpoint too.
@@ -153,7 +151,6 @@ async fn open_connection_survives_endpoint_change() {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
     assert_eq!(answer, "one:5");
-    fixture.cancel.cancel();
 }
 
 #[tokio::test]
@@ -169,7 +166,6 @@ async fn port_conflict_is_reported_and_retried() {
     let free = fixture.problems.wait_for(Vec::is_empty);
     tokio::time::timeout(Duration::from_secs(10), free).await.unwrap().unwrap();
     assert_eq!(ask(address).await.unwrap(), "one:5");
-    fixture.cancel.cancel();
 }
 
 #[tokio::test]
@@ -184,7 +180,6 @@ async fn idle_listeners_hold_no_permits() {
         assert_eq!(ask(first).await.unwrap(), "one:5");
         assert_eq!(ask(second).await.unwrap(), "two:5");
     }
-    fixture.cancel.cancel();
 }
 
 #[tokio::test]

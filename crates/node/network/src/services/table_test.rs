@@ -37,6 +37,14 @@ fn table(spec: Value) -> Table {
     build(&[service(spec, json!([]))], &[slice()], NODE).table
 }
 
+/// The table of one Service, `name`, at 10.9.0.1:443.
+fn table_of(name: &str) -> Table {
+    let mut table =
+        table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 443}]}));
+    table.get_mut(&tcp("10.9.0.1:443")).unwrap().service = name.into();
+    table
+}
+
 fn set(addresses: &[&str]) -> BTreeSet<SocketAddrV4> {
     addresses.iter().map(|address| address.parse().unwrap()).collect()
 }
@@ -120,10 +128,8 @@ fn external_ip_cannot_hijack_cluster_ip() {
     let owner = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
     let thief = service(json!({"externalIPs": ["10.9.0.1"], "ports": [{"port": 80}]}), json!([]));
     for services in [[owner.clone(), thief.clone()], [thief, owner]] {
-        assert_eq!(
-            build(&services, &[], NODE).table[&tcp("10.9.0.1:80")].exposure,
-            Exposure::ClusterIp
-        );
+        let table = build(&services, &[], NODE).table;
+        assert_eq!(table[&tcp("10.9.0.1:80")].exposure, Exposure::ClusterIp);
     }
 }
 
@@ -138,18 +144,13 @@ fn external_ip_cannot_hijack_floating_address() {
     Arc::make_mut(&mut owner).status.as_mut().unwrap().conditions =
         serde_json::from_value(announced).unwrap();
     let thief = service(json!({"externalIPs": ["192.0.2.99"], "ports": [{"port": 80}]}), json!([]));
-    assert_eq!(
-        build(&[thief, owner], &[], NODE).table[&tcp("192.0.2.99:80")].exposure,
-        Exposure::Floating
-    );
+    let table = build(&[thief, owner], &[], NODE).table;
+    assert_eq!(table[&tcp("192.0.2.99:80")].exposure, Exposure::Floating);
 }
 
 #[test]
 fn api_service_prefers_connected_masters() {
-    let mut table =
-        table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 443}]}));
-    let key = tcp("10.9.0.1:443");
-    table.get_mut(&key).unwrap().service = "default/kubernetes".into();
+    let (mut table, key) = (table_of("default/kubernetes"), tcp("10.9.0.1:443"));
     prefer_connected_masters(&mut table, &set(&[]));
     assert_eq!(table[&key].backends.len(), 2);
     prefer_connected_masters(&mut table, &set(&["10.1.2.3:8080"]));
@@ -160,10 +161,7 @@ fn api_service_prefers_connected_masters() {
 fn only_the_api_service_abandons_masters_and_never_its_last() {
     let (one, two, disconnected) = ("10.1.2.2:8080", "10.1.2.3:8080", "10.1.2.4:8080");
     let after = |service: &str, lost: &[&str]| {
-        let mut table =
-            table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 443}]}));
-        let key = tcp("10.9.0.1:443");
-        table.get_mut(&key).unwrap().service = service.into();
+        let (mut table, key) = (table_of(service), tcp("10.9.0.1:443"));
         abandon_masters(&mut table, &set(lost));
         let frontend = table.remove(&key).unwrap();
         (frontend.backends, frontend.lost)
@@ -178,9 +176,7 @@ fn only_the_api_service_abandons_masters_and_never_its_last() {
 fn outranked_master_is_the_last_resort() {
     let (small, large, key) = ("10.1.2.2:8080", "10.1.2.3:8080", tcp("10.9.0.1:443"));
     for (lost, expected) in [(set(&[]), large), (set(&[large]), small)] {
-        let mut table =
-            table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 443}]}));
-        table.get_mut(&key).unwrap().service = API_SERVICE.into();
+        let mut table = table_of(API_SERVICE);
         abandon_masters(&mut table, &lost);
         spare_masters(&mut table, &set(&[small]));
         assert_eq!(table[&key].backends, set(&[expected]));

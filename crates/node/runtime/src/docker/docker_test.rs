@@ -18,6 +18,7 @@ const INSPECTED: &str = r#"{"Id": "made", "Image": "sha256:1", "State": {"Runnin
         "Labels": {"quorate.dev/role": "app", "quorate.dev/container": "c"}}}"#;
 
 /// A mock Docker Engine. Containers always start, and pulls from the registry "dead" hang.
+#[derive(Default)]
 struct Engine {
     /// The mock's `tcp://` address.
     host: String,
@@ -37,7 +38,7 @@ struct Engine {
     /// A pull is authorized only if its request headers contain this string.
     known: String,
     /// Receives the request line and headers of each pull.
-    pulls: mpsc::UnboundedSender<String>,
+    pulls: Option<mpsc::UnboundedSender<String>>,
 }
 
 impl Engine {
@@ -45,20 +46,8 @@ impl Engine {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = format!("tcp://{}", listener.local_addr().unwrap());
         let (pulls, receiver) = mpsc::unbounded_channel();
-        let (pause, taken) = (AtomicBool::new(false), AtomicBool::new(false));
-        let inspections = AtomicUsize::new(0);
-        let engine = Arc::new(Self {
-            host,
-            pause,
-            taken,
-            upgraded: AtomicBool::new(false),
-            snap: AtomicBool::new(false),
-            nftables: AtomicBool::new(false),
-            network_for_nftables: AtomicBool::new(false),
-            inspections,
-            known: known.into(),
-            pulls,
-        });
+        let (known, pulls) = (known.into(), Some(pulls));
+        let engine = Arc::new(Self { host, known, pulls, ..Self::default() });
         let serving = Arc::clone(&engine);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -86,7 +75,7 @@ impl Engine {
         let head = String::from_utf8_lossy(&head).into_owned();
         let request = head.lines().next().unwrap();
         if request.contains("fromImage=") {
-            self.pulls.send(head.clone()).unwrap();
+            self.pulls.as_ref().unwrap().send(head.clone()).unwrap();
             if request.contains("dead") {
                 return std::future::pending().await;
             }
@@ -212,8 +201,8 @@ async fn missing_sandbox_image_is_rebuilt() {
 #[tokio::test]
 async fn sandbox_gets_new_ip_on_conflict() {
     let (engine, _pulls) = Engine::start("").await;
-    engine.pause.store(true, Ordering::Relaxed);
     let docker = engine.connect().await;
+    engine.pause.store(true, Ordering::Relaxed);
     for (address, starts) in [(Some(Ipv4Addr::new(10, 1, 0, 9)), true), (None, false)] {
         engine.taken.store(true, Ordering::Relaxed);
         let spec = SandboxSpec { address, ..sandbox_spec() };

@@ -45,10 +45,8 @@ impl Host {
         let same_kernel = system.kernel_version.as_deref() == Some(kernel.trim());
         let pid = engine_pid(address).await.filter(|_| same_kernel);
         let raises_limits = pid.is_some_and(|pid| {
-            can_raise_limits(
-                &read(&format!("/proc/{pid}/status")),
-                &read(&format!("/proc/{pid}/uid_map")),
-            )
+            let file = |name: &str| read(&format!("/proc/{pid}/{name}"));
+            can_raise_limits(&file("status"), &file("uid_map"))
         });
         let most = read("/proc/sys/fs/nr_open").trim().parse().unwrap_or(OPEN_FILES);
         let mut info = describe(system, api, pid.is_some());

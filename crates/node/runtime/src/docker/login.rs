@@ -36,13 +36,10 @@ pub fn config_file() -> Option<PathBuf> {
 /// restart.
 pub async fn find(file: &Path, image: &str) -> Option<DockerCredentials> {
     let registry = registry_of(image);
-    match read(file, registry).await {
-        Ok(found) => found,
-        Err(error) => {
-            warn!(%error, registry, file = %file.display(), "failed to read Docker credentials");
-            None
-        }
-    }
+    read(file, registry).await.unwrap_or_else(|error| {
+        warn!(%error, registry, file = %file.display(), "failed to read Docker credentials");
+        None
+    })
 }
 
 async fn read(file: &Path, registry: &str) -> io::Result<Option<DockerCredentials>> {

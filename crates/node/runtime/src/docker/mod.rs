@@ -303,11 +303,11 @@ impl Runtime for Docker {
             }
             return Ok(());
         };
-        if let Some(id) = id {
-            // A sandbox that failed to start is useless; the next attempt creates a new one.
-            if let Err(e) = self.adapter.remove(&id).await {
-                warn!(pod = %spec.pod, error = %e, "failed to remove a sandbox that did not start");
-            }
+        // A sandbox that failed to start is useless; the next attempt creates a new one.
+        if let Some(id) = id
+            && let Err(e) = self.adapter.remove(&id).await
+        {
+            warn!(pod = %spec.pod, error = %e, "failed to remove a sandbox that did not start");
         }
         Err(error)
     }
@@ -336,13 +336,10 @@ impl Runtime for Docker {
         let _permit = self.pulls.acquire().await;
         let pulled = self.pull(image, credentials).await;
         self.cache.invalidate_digests();
-        match pulled {
-            Ok(()) => Ok(()),
-            Err(error @ RuntimeError::Unavailable(_)) => Err(error.into()),
-            Err(error) => {
-                Err(ImageError::Pull { image: image.to_owned(), message: error.to_string() })
-            }
-        }
+        pulled.map_err(|error| match error {
+            RuntimeError::Unavailable(_) => error.into(),
+            _ => ImageError::Pull { image: image.to_owned(), message: error.to_string() },
+        })
     }
 
     async fn load_image(&self, archive: ImageArchive) -> Result<(), RuntimeError> {
@@ -491,7 +488,7 @@ impl Runtime for Docker {
     }
 
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Attached, RuntimeError> {
-        self.adapter.exec(id, spec).await.map(|(_, attached)| attached)
+        self.adapter.exec(id, spec).await
     }
 
     async fn exec_started(&self, exec: &str) -> Result<bool, RuntimeError> {

@@ -4,7 +4,6 @@
 //! A mounter takes no start permit and is never inspected for a listing, so a mount that hangs
 //! delays only the caller.
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 
 use bollard::models::{
@@ -89,13 +88,6 @@ impl Docker {
     }
 
     pub(super) fn mounter(&self, owner: &str, volume: &str) -> ContainerCreateBody {
-        let labels = [
-            (label::CLUSTER, self.owner.cluster.as_str()),
-            (label::NODE, self.owner.node.as_str()),
-            (label::UID, owner),
-            (label::ROLE, ROLE),
-        ];
-        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let mount = Mount {
             typ: Some(MountType::VOLUME),
             source: Some(volume.to_owned()),
@@ -105,7 +97,7 @@ impl Docker {
         };
         ContainerCreateBody {
             image: Some(PAUSE_IMAGE.to_owned()),
-            labels: Some(HashMap::from(labels)),
+            labels: Some(self.owner.labels_with(&[(label::UID, owner), (label::ROLE, ROLE)])),
             network_disabled: Some(true),
             host_config: Some(HostConfig {
                 network_mode: Some("none".to_owned()),

@@ -35,11 +35,8 @@ pub fn convert(binds: &[Bind], host: &HostInfo) -> Mounts {
 pub fn image_volumes(mounts: Vec<MountPoint>, pod_uid: &str) -> Vec<ImageVolume> {
     let named = mounts.into_iter().filter_map(|mount| {
         let name = mount.name.filter(|name| ImageVolume::is_name(name, pod_uid))?;
-        Some(ImageVolume {
-            target: mount.destination?,
-            name,
-            directory: mount.source.map(Into::into),
-        })
+        let directory = mount.source.map(Into::into);
+        Some(ImageVolume { target: mount.destination?, name, directory })
     });
     let mut volumes: Vec<ImageVolume> = named.collect();
     // Docker's order is not stable.

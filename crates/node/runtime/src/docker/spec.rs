@@ -109,18 +109,20 @@ impl Owner {
         format!("qr{:012x}", hash & 0xffff_ffff_ffff)
     }
 
+    /// The labels of this node, and `more`.
+    pub(super) fn labels_with(&self, more: &[(&str, &str)]) -> HashMap<String, String> {
+        let own = [(label::CLUSTER, self.cluster.as_str()), (label::NODE, self.node.as_str())];
+        own.iter().chain(more).map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
     fn labels(&self, pod: &PodRef, role: Role, attempt: u32) -> HashMap<String, String> {
-        [
-            (label::CLUSTER, self.cluster.clone()),
-            (label::NODE, self.node.clone()),
-            (label::NAMESPACE, pod.namespace.clone()),
-            (label::POD, pod.name.clone()),
-            (label::UID, pod.uid.clone()),
-            (label::ROLE, role.as_str().to_owned()),
-            (label::ATTEMPT, attempt.to_string()),
-        ]
-        .map(|(key, value)| (key.to_owned(), value))
-        .into()
+        self.labels_with(&[
+            (label::NAMESPACE, &pod.namespace),
+            (label::POD, &pod.name),
+            (label::UID, &pod.uid),
+            (label::ROLE, role.as_str()),
+            (label::ATTEMPT, &attempt.to_string()),
+        ])
     }
 }
 
@@ -229,10 +231,7 @@ pub fn network(owner: &Owner, cidr: &str) -> NetworkCreateRequest {
             "com.docker.network.bridge.name".to_owned(),
             owner.bridge(),
         )])),
-        labels: Some(HashMap::from([
-            (label::CLUSTER.to_owned(), owner.cluster.clone()),
-            (label::NODE.to_owned(), owner.node.clone()),
-        ])),
+        labels: Some(owner.labels_with(&[])),
         ..Default::default()
     }
 }
@@ -241,18 +240,14 @@ pub fn network(owner: &Owner, cidr: &str) -> NetworkCreateRequest {
 #[must_use]
 pub fn volume(owner: &Owner, spec: &VolumeSpec) -> VolumeCreateRequest {
     let user = match &spec.pod_uid {
-        Some(uid) => (label::UID.to_owned(), uid.clone()),
-        None => (label::CLAIM.to_owned(), spec.claim.clone()),
+        Some(uid) => (label::UID, uid.as_str()),
+        None => (label::CLAIM, spec.claim.as_str()),
     };
     VolumeCreateRequest {
         name: Some(spec.name.clone()),
         driver: spec.driver.clone(),
         driver_opts: (!spec.options.is_empty()).then(|| spec.options.clone().into_iter().collect()),
-        labels: Some(HashMap::from([
-            (label::CLUSTER.to_owned(), owner.cluster.clone()),
-            (label::NODE.to_owned(), owner.node.clone()),
-            user,
-        ])),
+        labels: Some(owner.labels_with(&[user])),
         ..Default::default()
     }
 }
@@ -461,13 +456,12 @@ pub fn record(
     let limits = inspected.host_config.unwrap_or_default();
     let set = |value: Option<i64>| value.filter(|value| *value > 0);
     let local = engine.info.local;
+    let (namespace, name) = (text(label::NAMESPACE), text(label::POD));
+    let pod = PodRef { namespace, name, uid: text(label::UID) };
+    let image_volumes = mounts::image_volumes(inspected.mounts.unwrap_or_default(), &pod.uid);
     Some(ContainerInfo {
         id: inspected.id?,
-        pod: PodRef {
-            namespace: text(label::NAMESPACE),
-            name: text(label::POD),
-            uid: text(label::UID),
-        },
+        pod,
         role: Role::parse(&text(label::ROLE))?,
         container: text(label::CONTAINER),
         attempt: number(label::ATTEMPT),
@@ -491,10 +485,7 @@ pub fn record(
             memory_limit: set(limits.memory),
         },
         log_path: inspected.log_path.filter(|path| local && !path.is_empty()).map(Into::into),
-        image_volumes: mounts::image_volumes(
-            inspected.mounts.unwrap_or_default(),
-            &text(label::UID),
-        ),
+        image_volumes,
     })
 }
 

@@ -114,9 +114,8 @@ fn container_spec_maps_to_docker_config() {
 fn docker_volume_is_mounted_by_name() {
     let source = MountSource::Volume { name: "pvc-1".into(), folder: "/d/pvc-1".into() };
     let binds = vec![Bind { source, ..Bind::of_path("/d".into(), "/data", false) }];
-    let host =
-        container(&owner(), &engine(), &ContainerSpec { binds, ..container_spec() }).host_config;
-    let host = host.unwrap();
+    let spec = ContainerSpec { binds, ..container_spec() };
+    let host = container(&owner(), &engine(), &spec).host_config.unwrap();
     let mount = &host.mounts.unwrap()[0];
     assert_eq!((mount.source.as_deref(), mount.typ), (Some("pvc-1"), Some(MountType::VOLUME)));
     assert_eq!(mount.volume_options.as_ref().unwrap().no_copy, Some(true));

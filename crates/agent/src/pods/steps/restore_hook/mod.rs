@@ -13,15 +13,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod};
-use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup as _;
 use quorate_node_fs::restore_marker::{self, Marker};
 use quorate_objects::pod::is_terminal;
 use quorate_objects::volume_access::HOLDER_IMAGE;
 use quorate_objects::volume_backup::{RESTORE_HOOK, RESTORED_FROM};
 use quorate_objects::volume_protection::PINNED_PATH;
 use quorate_objects::{csi, storage};
-use quorate_runtime::{Bind, ContainerSpec, MountSource, Role, RunState};
+use quorate_runtime::{Bind, ContainerSpec, MountSource, Role};
 
 use self::error::{HookError, REASON};
 use crate::pods::context::{Context, StepError};
@@ -155,7 +153,7 @@ impl Start<'_> {
     /// What a restore of the volume replaces: for a hostPath, the pinned directory around it.
     fn data(&self, volume: &str) -> Option<Data> {
         let own = Data::of(self.pod, volume)?;
-        let lookup = SharedLookup(self.context.objects.clone());
+        let lookup = self.context.lookup();
         let mut pins = storage::claims_of(self.pod).filter_map(|(_, name)| {
             let claim = lookup.claim(&self.spec.pod.namespace, &name)?;
             let path = claim.metadata.annotations.as_ref()?.get(PINNED_PATH)?;
@@ -167,7 +165,7 @@ impl Start<'_> {
 
     fn volume(&self, data: &Data) -> Option<Arc<PersistentVolume>> {
         let Data::Claim(name) = data else { return None };
-        let lookup = SharedLookup(self.context.objects.clone());
+        let lookup = self.context.lookup();
         let claim = lookup.claim(&self.spec.pod.namespace, name)?;
         lookup.volume(storage::volume_of(&claim)?)
     }
@@ -220,7 +218,7 @@ impl Start<'_> {
             container::remove(self.context, &self.spec.pod.uid).await?;
             for record in self.context.runtime.list(None).await? {
                 if container::is_hook(&record)
-                    && record.state == RunState::Running
+                    && record.is_running()
                     && record.pod.namespace == self.spec.pod.namespace
                 {
                     return Err(HookError::Waiting(format!("pod {}", record.pod.name)));

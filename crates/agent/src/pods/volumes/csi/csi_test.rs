@@ -1,13 +1,12 @@
-use k8s_openapi::api::core::v1::{
-    ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret, Service,
-};
-use quorate_assignments::Assignments;
-use quorate_assignments::lookup::Lookup;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use quorate_assignments::SharedLookup;
 use quorate_objects::csi::attachment_name;
 use quorate_proto::v1;
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
 
 use super::*;
+use crate::pods::fake::{assignments, lookup, parse};
+use crate::pods::volumes::claims;
 
 /// One PVC, "data", and its PV.
 struct Bound {
@@ -17,44 +16,27 @@ struct Bound {
 
 impl Bound {
     fn new(spec: &Value) -> Self {
-        let claim = json!({"metadata": {"namespace": "ns", "name": "data", "uid": "c"},
+        let claim = json!({"kind": "PersistentVolumeClaim",
+            "metadata": {"namespace": "ns", "name": "data", "uid": "c"},
             "spec": {"volumeName": "pv"}, "status": {"capacity": {"storage": "10"}}});
-        let mut volume = json!({"metadata": {"name": "pv"}, "spec": {
+        let mut volume = json!({"kind": "PersistentVolume", "metadata": {"name": "pv"}, "spec": {
             "claimRef": {"uid": "c"}, "accessModes": ["ReadWriteOnce"],
             "capacity": {"storage": "10"}, "csi": {"driver": "d.io", "volumeHandle": "h"}}});
         volume["spec"].as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
         Self { claim, volume }
     }
 
+    fn lookup(&self) -> SharedLookup {
+        lookup(&[self.claim.clone(), self.volume.clone()])
+    }
+
     fn source(&self) -> Source {
-        source::of_pod(self, &pod(&json!([claim("a", false)]))).pop().unwrap()
+        source::of_pod(&self.lookup(), &pod(&json!([claim("a", false)]))).pop().unwrap()
     }
 
     fn new_size(&self, known: i64) -> Option<i64> {
         let Origin::Persistent(binding) = self.source().origin else { panic!("not a PV") };
         upkeep::new_size(&binding, known)
-    }
-}
-
-impl Lookup for Bound {
-    fn config_map(&self, _: &str, _: &str) -> Option<Arc<ConfigMap>> {
-        None
-    }
-
-    fn secret(&self, _: &str, _: &str) -> Option<Arc<Secret>> {
-        None
-    }
-
-    fn claim(&self, _: &str, _: &str) -> Option<Arc<PersistentVolumeClaim>> {
-        Some(Arc::new(from_value(self.claim.clone()).unwrap()))
-    }
-
-    fn volume(&self, _: &str) -> Option<Arc<PersistentVolume>> {
-        Some(Arc::new(from_value(self.volume.clone()).unwrap()))
-    }
-
-    fn services(&self, _: &str) -> Vec<Service> {
-        Vec::new()
     }
 }
 
@@ -64,20 +46,19 @@ fn claim(name: &str, read_only: bool) -> Value {
 
 fn pod(volumes: &Value) -> Pod {
     let spec = json!({"containers": [], "volumes": volumes, "securityContext": {"fsGroup": 7}});
-    from_value(json!({"metadata": {"namespace": "ns", "name": "p", "uid": "u"}, "spec": spec}))
-        .unwrap()
+    parse(json!({"metadata": {"namespace": "ns", "name": "p", "uid": "u"}, "spec": spec}))
 }
 
 #[test]
 fn ignores_pv_of_another_claim() {
     let other = Bound::new(&json!({"claimRef": {"uid": "other"}}));
-    assert!(source::of_pod(&other, &pod(&json!([claim("a", false)]))).is_empty());
+    assert!(source::of_pod(&other.lookup(), &pod(&json!([claim("a", false)]))).is_empty());
 }
 
 #[test]
 fn one_claim_is_mounted_once() {
     let pod = pod(&json!([claim("a", true), claim("b", false)]));
-    let sources = source::of_pod(&Bound::new(&json!({})), &pod);
+    let sources = source::of_pod(&Bound::new(&json!({})).lookup(), &pod);
     assert_eq!(sources.len(), 1);
     assert_eq!(sources[0].names, ["a", "b"]);
     assert!(!sources[0].volume.read_only);
@@ -102,11 +83,8 @@ fn fs_group_follows_policy() {
 
 #[test]
 fn block_volume_needs_volume_devices() {
-    let container = |value: Value| from_value::<Container>(value).unwrap();
-    let mounts =
-        container(json!({"name": "c", "volumeMounts": [{"name": "a", "mountPath": "/a"}]}));
-    let maps =
-        container(json!({"name": "c", "volumeDevices": [{"name": "a", "devicePath": "/d"}]}));
+    let mounts = parse(json!({"name": "c", "volumeMounts": [{"name": "a", "mountPath": "/a"}]}));
+    let maps = parse(json!({"name": "c", "volumeDevices": [{"name": "a", "devicePath": "/d"}]}));
     let block = [Bound::new(&json!({"volumeMode": "Block"})).source()];
     assert!(check_modes(&mounts, &block).unwrap_err().to_string().contains("use volumeDevices"));
     assert!(check_modes(&maps, &[]).unwrap_err().to_string().contains("use volumeMounts"));
@@ -141,11 +119,7 @@ fn needs_confirmed_attachment() {
                 "deletionTimestamp": deleted},
             "spec": {"attacher": "d.io", "nodeName": "n", "source": {}},
             "status": {"attached": attached, "attachmentMetadata": {"lun": "3"}}});
-        let set = vec![v1::Object { json: value.to_string().into(), ..v1::Object::default() }];
-        let mut assignments = Assignments::default();
-        let message = v1::Assignments { term: 1, complete, set, ..v1::Assignments::default() };
-        assignments.apply(message).unwrap();
-        inputs::attachment(&assignments, &binding.csi, "n").ok()
+        inputs::attachment(&assignments(&[value], complete), &binding.csi, "n").ok()
     };
     assert_eq!(attached(true, true, None).unwrap().publish_context["lun"], "3");
     assert!(attached(false, true, None).is_none());
@@ -159,18 +133,11 @@ fn saved_assignments_mount_nothing() {
     let driver = json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver",
         "metadata": {"name": "d.io"}, "spec": {"attachRequired": false}});
     for complete in [false, true] {
-        let set = vec![v1::Object { json: driver.to_string().into(), ..v1::Object::default() }];
-        let mut assignments = Assignments::default();
-        let message = v1::Assignments { term: 1, complete, set, ..v1::Assignments::default() };
-        assignments.apply(message).unwrap();
+        let assignments = assignments(std::slice::from_ref(&driver), complete);
         assert_eq!(inputs::attachment(&assignments, &binding.csi, "n").is_ok(), complete);
     }
-    let may_move = |spec: Value| {
-        crate::pods::volumes::claims::may_move(
-            &Bound::new(&spec),
-            &pod(&json!([claim("a", false)])),
-        )
-    };
+    let pod = pod(&json!([claim("a", false)]));
+    let may_move = |spec: Value| claims::may_move(&Bound::new(&spec).lookup(), &pod);
     let nfs = json!({"server": "s", "path": "/"});
     assert!(may_move(json!({"csi": null, "nfs": nfs})));
     assert!(!may_move(json!({"csi": null, "nfs": nfs, "accessModes": ["ReadWriteMany"]})));

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, Pod, SecretReference, ServiceAccountTokenProjection,
 };
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
-use quorate_assignments::{Assignments, SharedLookup};
+use quorate_assignments::Assignments;
 use quorate_csi::{MountInputs, Strings, VolumeKind};
 use quorate_objects::{csi, time};
 use serde_json::{Map, Value, json};
@@ -115,7 +115,7 @@ pub(super) fn secret(
     let Some(SecretReference { name: Some(name), namespace: Some(namespace) }) = reference else {
         return Ok(Strings::new());
     };
-    let found = env::secret(&SharedLookup(context.objects.clone()), namespace, name, None)
+    let found = env::secret(&context.lookup(), namespace, name, None)
         .map_err(|source| CsiVolumeError::Secret { source, namespace: namespace.to_owned() })?;
     let entries = found.data.iter().flatten().map(|(key, bytes)| {
         let not_text =

@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use quorate_assignments::SharedLookup;
 use quorate_csi::{Csi, Mounted, Scope, VolumeKind};
 use quorate_objects::csi::{is_disk, is_in_use};
 use quorate_objects::pod_extensions::DevicePath;
@@ -36,6 +35,24 @@ pub struct Extras {
 }
 
 impl Extras {
+    fn add(&mut self, pod: &Pod, container: &Container, source: &Source, path: &Path) {
+        let devices = container.volume_devices.iter().flatten();
+        for device in devices.filter(|device| source.names.contains(&device.name)) {
+            let entry = volumes_of(pod).find(|entry| entry.name == device.name);
+            let in_pod = entry.and_then(|entry| entry.persistent_volume_claim.as_ref()?.read_only);
+            let read_only = source.volume.read_only || in_pod == Some(true);
+            self.devices.push(DevicePath {
+                source: path.to_string_lossy().into_owned(),
+                target: device.device_path.clone(),
+                permissions: if read_only { "r" } else { "rwm" }.to_owned(),
+            });
+        }
+        let mounts = container.volume_mounts.iter().flatten();
+        let read_only =
+            mounts.filter(|one| source.volume.read_only && source.names.contains(&one.name));
+        self.read_only.extend(read_only.map(|one| Path::new("/").join(&one.mount_path)));
+    }
+
     pub fn apply(self, spec: &mut ContainerSpec) {
         spec.security.devices.paths.extend(self.devices);
         for bind in &mut spec.binds {
@@ -59,7 +76,7 @@ pub async fn provide(
     let Some(csi) = &context.csi else { return Ok(Extras::default()) };
     let config_error = |error| StepError::failed(CONFIG_ERROR, error);
     prepare_for_driver(csi, pod, container).await.map_err(config_error)?;
-    let sources = source::of_pod(&SharedLookup(context.objects.clone()), pod);
+    let sources = source::of_pod(&context.lookup(), pod);
     check_modes(container, &sources).map_err(config_error)?;
     let mut mounts = Vec::new();
     for source in &sources {
@@ -77,26 +94,6 @@ pub async fn provide(
         places.extend(source.names.iter().map(|name| (name.clone(), place.clone())));
     }
     Ok(extras)
-}
-
-impl Extras {
-    fn add(&mut self, pod: &Pod, container: &Container, source: &Source, path: &Path) {
-        let devices = container.volume_devices.iter().flatten();
-        for device in devices.filter(|device| source.names.contains(&device.name)) {
-            let entry = volumes_of(pod).find(|entry| entry.name == device.name);
-            let in_pod = entry.and_then(|entry| entry.persistent_volume_claim.as_ref()?.read_only);
-            let read_only = source.volume.read_only || in_pod == Some(true);
-            self.devices.push(DevicePath {
-                source: path.to_string_lossy().into_owned(),
-                target: device.device_path.clone(),
-                permissions: if read_only { "r" } else { "rwm" }.to_owned(),
-            });
-        }
-        let mounts = container.volume_mounts.iter().flatten();
-        let read_only =
-            mounts.filter(|one| source.volume.read_only && source.names.contains(&one.name));
-        self.read_only.extend(read_only.map(|one| Path::new("/").join(&one.mount_path)));
-    }
 }
 
 /// Block volumes must be in `volumeDevices`, and all others in `volumeMounts`.
@@ -217,7 +214,7 @@ pub async fn directory(
     name: &str,
 ) -> Result<PathBuf, CsiVolumeError> {
     let missing = || CsiVolumeError::NotMounted { name: name.to_owned() };
-    let sources = source::of_pod(&SharedLookup(context.objects.clone()), pod);
+    let sources = source::of_pod(&context.lookup(), pod);
     let source = sources.into_iter().find(|source| {
         source.volume.kind != VolumeKind::Block && source.names.iter().any(|one| one == name)
     });

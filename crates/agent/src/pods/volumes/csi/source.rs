@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, CSIVolumeSource, PersistentVolume, PersistentVolumeClaim, Pod,
 };
-use quorate_assignments::lookup::Lookup;
+use quorate_assignments::SharedLookup;
 use quorate_csi::{PodVolume, VolumeKind, sha256};
 use quorate_objects::{csi, storage};
 
@@ -34,18 +34,18 @@ pub(super) struct Binding {
 }
 
 /// Whether the pod's PVC of this name is bound to the PV of a CSI driver.
-pub fn serves(lookup: &dyn Lookup, pod: &Pod, claim: &str) -> bool {
+pub fn serves(lookup: &SharedLookup, pod: &Pod, claim: &str) -> bool {
     binding(lookup, pod, claim).is_some()
 }
 
-fn binding(lookup: &dyn Lookup, pod: &Pod, claim: &str) -> Option<Binding> {
+fn binding(lookup: &SharedLookup, pod: &Pod, claim: &str) -> Option<Binding> {
     let claim = lookup.claim(pod.metadata.namespace.as_deref()?, claim)?;
     let volume = lookup.volume(storage::volume_of(&claim)?)?;
     let csi = csi::source(&volume).filter(|_| storage::is_bound_to(&volume, &claim))?.clone();
     Some(Binding { claim, volume, csi })
 }
 
-pub(super) fn of_pod(lookup: &dyn Lookup, pod: &Pod) -> Vec<Source> {
+pub(super) fn of_pod(lookup: &SharedLookup, pod: &Pod) -> Vec<Source> {
     let mut sources: Vec<Source> = Vec::new();
     for (name, claim) in storage::claims_of(pod) {
         let Some(binding) = binding(lookup, pod, &claim) else { continue };

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use quorate_assignments::SharedLookup;
 use quorate_csi::{Csi, Scope, Usage};
 use quorate_objects::{csi, storage};
 use tokio::task::JoinHandle;
@@ -38,7 +37,7 @@ impl Upkeep {
         let (csi, context, pod) = (Arc::clone(csi), Arc::clone(context), Arc::clone(pod));
         // Task "CSI upkeep": failures become Events, and the next pass tries again.
         self.0 = Some(tokio::spawn(async move {
-            let sources = source::of_pod(&SharedLookup(context.objects.clone()), &pod);
+            let sources = source::of_pod(&context.lookup(), &pod);
             let mut passes = Vec::new();
             for source in &sources {
                 passes.push(Box::pin(pass(&context, &csi, &pod, source)));
@@ -79,11 +78,8 @@ pub(super) async fn expand(context: &Context, csi: &Arc<Csi>, pod: &Pod, source:
     match result {
         Ok(false) => {}
         Ok(true) => {
-            events.normal(
-                None,
-                "FileSystemResizeSuccessful",
-                format!("Expanded volume \"{name}\""),
-            );
+            let text = format!("Expanded volume \"{name}\"");
+            events.normal(None, "FileSystemResizeSuccessful", text);
         }
         Err(error) => {
             let text = format!("failed to expand volume \"{name}\": {error}");
@@ -108,7 +104,7 @@ pub(super) fn new_size(Binding { claim, volume, .. }: &Binding, known: i64) -> O
 /// Asks the drivers for the statistics of the mounted PVCs, by namespace and name.
 pub async fn usage(context: &Context) -> Vec<((String, String), Usage)> {
     let Some(csi) = &context.csi else { return Vec::new() };
-    let (lookup, users) = (SharedLookup(context.objects.clone()), csi.pods());
+    let (lookup, users) = (context.lookup(), csi.pods());
     let pods: Vec<Arc<Pod>> = context.objects.read().pods().cloned().collect();
     let mut claims = BTreeMap::new();
     for pod in pods.iter().filter(|pod| users.contains(uid_of(pod))) {

@@ -14,8 +14,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup as _;
 use quorate_node_fs::mark::Verdict;
 use quorate_objects::volume_identity::{self, Cause, Identity, Loss};
 use quorate_objects::{pod, storage};
@@ -124,7 +122,7 @@ pub(super) async fn check(
     let lock = context.identities.lock_of(claim_of(volume)).lock_owned();
     let guard = timeout(CHECK_TIMEOUT, lock).await.map_err(|_| IdentityError::Busy)?;
     let name = volume.metadata.name.as_deref().unwrap_or_default();
-    let latest = SharedLookup(context.objects.clone()).volume(name);
+    let latest = context.lookup().volume(name);
     let subject = Subject::new(context, latest.ok_or(IdentityError::Outdated)?);
     // The task keeps the lock if its caller gives up, so a hung file system takes one thread.
     let task = tokio::spawn(async move {
@@ -303,4 +301,3 @@ fn claim_of(volume: &PersistentVolume) -> (&str, &str) {
 fn has_run(object: &Pod) -> bool {
     pod::phase(object) == "Running"
 }
-

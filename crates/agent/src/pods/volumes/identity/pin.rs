@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
-use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup as _;
 use quorate_host::blocking_io;
 use quorate_node_fs::exchange::{Directory, Journal};
 use quorate_node_fs::mark::{self, Verdict};
@@ -39,7 +37,7 @@ impl<'a> Pin<'a> {
     pub fn of(subject: &'a Subject, purpose: &Purpose) -> Option<Self> {
         let (namespace, name) = claim_of(&subject.volume);
         let path = subject.identity.directory.clone().or_else(|| {
-            let claim = SharedLookup(subject.context.objects.clone()).claim(namespace, name)?;
+            let claim = subject.context.lookup().claim(namespace, name)?;
             let is_pin = storage::volume_of(&claim) == subject.volume.metadata.name.as_deref()
                 && !purpose.pod().is_some_and(|pod| mounts_claim(pod, name));
             annotation(&claim.metadata, PINNED_PATH).filter(|_| is_pin).map(str::to_owned)

@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_assignments::SharedLookup;
-use quorate_assignments::lookup::Lookup as _;
 use quorate_host::blocking_io;
 use quorate_node_fs::seed::Seed;
 use quorate_objects::compose_probe::{ANSWERED, MAX_SEED_BYTES, SEED_ROOT};
@@ -38,7 +36,7 @@ async fn seed_all(context: &Arc<Context>, pod: &Pod, request: &str) -> Result<Ve
     if !is_enabled(context) || !context.host.local {
         return Ok(Vec::new());
     }
-    let lookup = SharedLookup(context.objects.clone());
+    let lookup = context.lookup();
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let (mut ready, mut total) = (Vec::new(), 0);
     for (pin, secrets) in request {

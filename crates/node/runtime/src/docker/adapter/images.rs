@@ -70,13 +70,9 @@ async fn follow(
     let mut advanced = Instant::now();
     loop {
         let next = timeout_at(advanced + layers.idle_timeout(), progress.next()).await;
-        match next.map_err(|_| RuntimeError::Timeout(what))? {
-            Some(line) => {
-                if layers.observe(line.map_err(|e| explain(host, what, e))?) {
-                    advanced = Instant::now();
-                }
-            }
-            None => return Ok(()),
+        let Some(line) = next.map_err(|_| RuntimeError::Timeout(what))? else { return Ok(()) };
+        if layers.observe(line.map_err(|e| explain(host, what, e))?) {
+            advanced = Instant::now();
         }
     }
 }

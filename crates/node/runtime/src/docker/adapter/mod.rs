@@ -59,12 +59,11 @@ impl Adapter {
     /// # Errors
     /// If the engine is unreachable or its version is not supported.
     pub async fn connect(host: &str) -> Result<Self, RuntimeError> {
-        let docker = if let Some(path) = host.strip_prefix("unix://") {
-            Docker::connect_with_unix(path, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
-        } else if host.starts_with("tcp://") || host.starts_with("http://") {
+        let docker = if host.starts_with("tcp://") || host.starts_with("http://") {
             Docker::connect_with_http(host, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
         } else {
-            Docker::connect_with_unix(host, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
+            let path = host.strip_prefix("unix://").unwrap_or(host);
+            Docker::connect_with_unix(path, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
         };
         let docker = docker.map_err(|e| explain(host, "connect", e))?;
         let api = Arc::new(Mutex::new(OLDEST_API));

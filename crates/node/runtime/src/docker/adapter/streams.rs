@@ -10,7 +10,7 @@ use bollard::query_parameters::{
     AttachContainerOptionsBuilder, LogsOptions, ResizeContainerTTYOptionsBuilder,
 };
 use bytes::Bytes;
-use futures::stream::{BoxStream, Stream, StreamExt};
+use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use tokio::io::AsyncWrite;
 
 use super::{Adapter, CALL_TIMEOUT, explain};
@@ -33,20 +33,11 @@ impl Adapter {
             tail: query.tail.map_or_else(|| "all".to_owned(), |n| n.to_string()),
         };
         let host = self.host.clone();
-        self.docker
-            .logs(id, Some(options))
-            .map(move |line| {
-                line.map(LogOutput::into_bytes).map_err(|e| explain(&host, "read log", e))
-            })
-            .boxed()
+        let lines = self.docker.logs(id, Some(options)).map_ok(LogOutput::into_bytes);
+        lines.map_err(move |e| explain(&host, "read log", e)).boxed()
     }
 
-    /// Starts a command in a container, and returns the exec id and the command's streams.
-    pub async fn exec(
-        &self,
-        id: &str,
-        spec: &ExecSpec,
-    ) -> Result<(String, Attached), RuntimeError> {
+    pub async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Attached, RuntimeError> {
         let options = ExecConfig {
             attach_stdin: Some(spec.stdin),
             attach_stdout: Some(spec.stdout),
@@ -60,8 +51,7 @@ impl Adapter {
         let started = self.docker.start_exec(&exec, Some(start));
         match self.call(CALL_TIMEOUT, "exec", started).await? {
             StartExecResults::Attached { output, input } => {
-                let process = Process::Exec(exec.clone());
-                Ok((exec, self.attached(process, input, output)))
+                Ok(self.attached(Process::Exec(exec), input, output))
             }
             StartExecResults::Detached => Err(RuntimeError::Failed("exec was detached".into())),
         }
