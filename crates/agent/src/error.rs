@@ -8,7 +8,6 @@ use thiserror::Error;
 /// An error that terminates the agent. All other errors are handled internally.
 #[derive(Debug, Error)]
 pub enum AgentError {
-    /// An option is invalid.
     #[error("{0}")]
     Options(String),
     /// The data directory cannot be used.
@@ -21,7 +20,6 @@ pub enum AgentError {
     /// The container runtime cannot be used.
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
-    /// The master belongs to a different cluster than this node.
     #[error(
         "the master at {master} belongs to cluster {theirs}, this node to cluster {ours}; use \
          that cluster's masters, or an empty --data-dir to join the other cluster"

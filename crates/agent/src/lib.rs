@@ -68,7 +68,6 @@ use machine::MachineId;
 use session::connections::Connections;
 use session::{Hello, SessionEvent, Sessions};
 
-/// The default Docker endpoint.
 pub const DEFAULT_DOCKER: &str = "unix:///var/run/docker.sock";
 
 /// The default parent of the `containers/` and `pods/` directories, which hold links to container
@@ -82,7 +81,6 @@ pub const HOLLOW_LABEL: &str = "quorate.dev/hollow";
 /// its stored assignments. A cloned disk looks like a reboot.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Configuration of an agent.
 #[derive(Debug, Clone)]
 pub struct AgentOptions {
     /// Name of the node, unique in the cluster.

@@ -70,7 +70,6 @@ impl LogLinks {
         }
     }
 
-    /// Removes all links of a pod.
     pub async fn remove(&self, pod: &PodRef) {
         self.sync(pod, &[]).await;
         self.linked.lock().remove(&pod.uid);

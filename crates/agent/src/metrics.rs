@@ -56,7 +56,6 @@ impl Default for PodMetrics {
 }
 
 impl PodMetrics {
-    /// Counts an attempt to start a sandbox.
     pub fn sandbox_started(&self, failed: bool) {
         self.sandboxes.inc();
         self.sandbox_errors.inc_by(u64::from(failed));
@@ -98,7 +97,6 @@ impl Collect for PodMetrics {
     }
 }
 
-/// Metrics for the sessions with the masters.
 #[derive(Debug, Default)]
 pub struct SessionMetrics {
     pub open: Gauge,
@@ -117,7 +115,6 @@ impl Collect for SessionMetrics {
     }
 }
 
-/// Metrics for the leases of fenced pods.
 #[derive(Debug, Default)]
 pub struct FencingMetrics {
     pub pods: Gauge,

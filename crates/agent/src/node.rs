@@ -29,7 +29,6 @@ const DEFAULT_MAX_PODS: i64 = 110;
 /// Name prefix of Docker Compose volumes in `status.volumesAttached` and `status.volumesInUse`.
 const COMPOSE_VOLUME_PREFIX: &str = "compose.docker.com/";
 
-/// Builds the Node object that the agent registers.
 #[must_use]
 pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeResources) -> Node {
     let mut labels: BTreeMap<String, String> = [
@@ -137,7 +136,6 @@ pub fn budget(
     allocatable::budget(options, machine, signed(usage.max_pids)).map_err(AgentError::options)
 }
 
-/// The node's `containerRuntimeVersion`.
 #[must_use]
 pub fn runtime_version(runtime: &RuntimeInfo) -> String {
     format!("{}://{}", runtime.name, runtime.version)

@@ -14,7 +14,6 @@ pub(crate) enum InternalEvent {
     Runtime(Option<String>),
     /// The runtime's name and version in `nodeInfo` format, sent after each reconnection.
     RuntimeVersion(String),
-    /// Whether the agent's binary has been replaced on disk.
     BinaryReplaced(bool),
     /// The Docker Compose volumes found on the node.
     ComposeVolumes(ComposeVolumes),

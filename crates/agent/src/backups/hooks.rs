@@ -42,7 +42,6 @@ struct Hook {
     command: String,
 }
 
-/// The hooks of one pod.
 pub(super) struct Hooks<'a> {
     runtime: &'a dyn Runtime,
     pre: Vec<Hook>,

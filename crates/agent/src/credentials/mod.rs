@@ -85,7 +85,6 @@ fn subject(options: &AgentOptions) -> Option<Subject> {
     Some(options.tls.as_ref()?.current().info()?.subject)
 }
 
-/// Whether `subject` is that of this node's own certificate.
 fn is_node(subject: &Subject, node: &str) -> bool {
     subject.common_name.strip_prefix(NODE_PREFIX) == Some(node)
         && subject.organisations.iter().any(|group| group == NODES)

@@ -26,7 +26,6 @@ use crate::eviction::{Eviction, EvictionOptions};
 use crate::images::Pushed;
 use crate::pods::context::Context;
 
-/// Interval between readings of the eviction signals.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of the image garbage collection thresholds.
 const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(60);

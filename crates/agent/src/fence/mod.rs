@@ -32,11 +32,9 @@ const MAX_LOG_BYTES: u64 = 1 << 20;
 pub struct FenceOptions {
     /// The directory with the leases.
     pub dir: PathBuf,
-    /// The agent's data directory.
     pub data_dir: PathBuf,
     /// Name of the nftables table.
     pub table: String,
-    /// The watchdog device.
     pub watchdog: Option<PathBuf>,
 }
 

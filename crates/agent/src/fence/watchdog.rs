@@ -14,7 +14,6 @@ const DEFAULT_DEVICE: &str = "/dev/watchdog0";
 const TIMEOUT_SECONDS: u64 = 4;
 const _: () = assert!(TIMEOUT_SECONDS < quorate_objects::fencing::MARGIN.as_secs());
 
-/// Why the watchdog cannot be armed.
 #[derive(Debug, thiserror::Error)]
 enum ArmError {
     #[error(transparent)]

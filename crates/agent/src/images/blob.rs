@@ -19,7 +19,6 @@ use super::verify::Verifier;
 /// The payload of one message to a master.
 const CHUNK_BYTES: u64 = 64 * 1024;
 
-/// A failure of the blob store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("{0}")]

@@ -34,7 +34,6 @@ const GRACE: Duration = Duration::from_secs(3600);
 const LOW_SPACE_GRACE: Duration = Duration::from_secs(300);
 const LOW_SPACE_BYTES: u64 = 1 << 30;
 
-/// The blobs of one node.
 pub struct BlobStore {
     root: PathBuf,
     pub(super) disk: Arc<Reservations>,

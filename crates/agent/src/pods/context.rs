@@ -54,7 +54,6 @@ pub struct Context {
     /// The node's address on its own interface, for host ports and probes. Differs from
     /// `node_address` behind NAT.
     pub local_address: IpAddr,
-    /// Name of the pod bridge.
     pub bridge: String,
     /// Host network state, which provides the pod MTU.
     pub host_network: watch::Receiver<HostState>,
@@ -66,7 +65,6 @@ pub struct Context {
     pub addresses: IpAllocator,
     /// The data directory, which holds the volumes; `None` if the node has none.
     pub data_dir: Option<PathBuf>,
-    /// Whether the pod network is ready.
     pub network: watch::Receiver<NetworkState>,
     /// Holds containers back until their pod's NetworkPolicies are in force.
     pub policy: Arc<PolicyEnforcer>,

@@ -51,13 +51,11 @@ pub enum EnvError {
     Withheld { kind: &'static str, name: String, reason: String },
 }
 
-/// Values that are known only on the node.
 #[derive(Debug, Clone, Default)]
 pub struct NodeValues {
     pub node_name: String,
     pub host_ip: String,
     pub pod_ip: String,
-    /// The node's capacity and allocatable resources.
     pub resources: NodeResources,
     /// Features that the node's container engine supports.
     pub host: HostInfo,

@@ -51,9 +51,7 @@ const STANDARD_HOSTS: &str = "127.0.0.1\tlocalhost\n\
 pub struct Sandbox<'a> {
     /// The sandbox's container ID.
     pub id: &'a str,
-    /// The pod IP.
     pub ip: &'a str,
-    /// The node's cluster DNS server.
     pub dns_server: Option<Ipv4Addr>,
 }
 

@@ -13,7 +13,6 @@ use super::outbox::Outbox;
 /// Size limit of an Event message; masters do not store longer ones.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// Records Events for one pod.
 #[derive(Clone)]
 pub struct Recorder {
     /// `None` on hollow nodes: simulated pods record no Events.
@@ -33,7 +32,6 @@ impl Recorder {
         self.record(container, false, reason, message);
     }
 
-    /// Records a Warning Event.
     pub fn warning(&self, container: Option<(Role, &str)>, reason: &str, message: String) {
         self.record(container, true, reason, message);
     }

@@ -29,7 +29,6 @@ pub(crate) struct State {
     pub(crate) down: bool,
     /// Number of `list` calls, including those made while `down`.
     pub(crate) looks: usize,
-    /// Exit code of every exec.
     pub(crate) exec_code: i32,
     /// Until when the engine is still starting an exec's process.
     pub(crate) exec_starts_at: Option<tokio::time::Instant>,

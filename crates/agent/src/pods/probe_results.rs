@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// A failed startup or liveness probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeFailure {
     /// The message for the Killing Event.
@@ -13,12 +12,9 @@ pub struct ProbeFailure {
     pub grace: Option<Duration>,
 }
 
-/// Probe results of one container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProbeState {
-    /// Whether the startup probe has passed.
     pub started: bool,
-    /// Whether the readiness probe is passing.
     pub ready: bool,
     /// Set when the startup or liveness probe reaches its failure threshold; the container must
     /// then be killed.

@@ -20,7 +20,6 @@ pub struct PullSecrets {
     pub problems: Vec<String>,
 }
 
-/// Searches the pod's `imagePullSecrets`.
 #[must_use]
 pub fn find(pod: &Pod, image: &str, lookup: &SharedLookup) -> PullSecrets {
     let (registry, path) = registry_of(image);

@@ -8,7 +8,6 @@ use quorate_csi::REGISTRY_DIR;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The phase of a node shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     /// No shutdown is in progress.
@@ -39,7 +38,6 @@ impl Phase {
 #[derive(Debug, Default)]
 pub struct Shutdown {
     phase: watch::Sender<Phase>,
-    /// Whether the agent has a session with the leader.
     has_leader: AtomicBool,
 }
 

@@ -41,7 +41,6 @@ pub enum TokenError {
 #[derive(Clone)]
 struct CachedToken {
     token: String,
-    /// The token's lifetime.
     life: Duration,
     /// When the token was requested, by the monotonic clock (which cannot be set back) and by the
     /// wall clock (which keeps running while the machine is suspended).
@@ -96,7 +95,6 @@ impl TokenCache {
         tokio::time::timeout_at(deadline, connected).await.unwrap_or(false)
     }
 
-    /// Drops a pod's cached tokens.
     pub fn forget(&self, uid: &str) {
         self.kept.lock().retain(|(of, _, _), _| of != uid);
     }

@@ -51,16 +51,25 @@ pub enum SessionEvent {
         /// the maximum backoff.
         reconnect: oneshot::Sender<()>,
     },
-    /// A message arrived from a master.
-    Message { session: u64, message: FromMaster },
-    /// The session ended.
-    Down { session: u64 },
+    Message {
+        session: u64,
+        message: FromMaster,
+    },
+    Down {
+        session: u64,
+    },
     /// A master rejected this agent as belonging to another cluster.
-    Refused { message: String },
+    Refused {
+        message: String,
+    },
     /// A master rejected this agent because another machine has the node's name.
-    Duplicate { message: String },
+    Duplicate {
+        message: String,
+    },
     /// A master rejected this agent because a newer instance of it is connected.
-    Replaced { message: String },
+    Replaced {
+        message: String,
+    },
 }
 
 /// Registration data that every session sends to its master.
@@ -83,14 +92,12 @@ pub struct Hello {
     pub connections: Arc<Connections>,
 }
 
-/// Handle of the task that maintains a session.
 struct SessionHandle {
     /// Name of the master that last responded at this URL; empty if none has yet.
     master: String,
     end: CancellationToken,
 }
 
-/// The sessions of an agent.
 pub struct Sessions {
     hello: Arc<Hello>,
     events: mpsc::Sender<SessionEvent>,
@@ -144,7 +151,6 @@ impl Sessions {
         });
     }
 
-    /// Whether a session is maintained for this URL.
     #[must_use]
     pub fn keeps(&self, url: &str) -> bool {
         self.kept.contains_key(url)

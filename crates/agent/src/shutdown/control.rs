@@ -28,10 +28,8 @@ const IO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than the longest grace period that the agent accepts.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(22);
 
-/// A request on the shutdown socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownRequest {
-    /// Stop the pods.
     Stop,
     /// Stop the pods, unless they would survive a stop of the container runtime.
     StopForRuntime,

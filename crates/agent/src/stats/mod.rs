@@ -25,7 +25,6 @@ use self::usage::Meter;
 use crate::pods::context::Context;
 use crate::pods::volumes::csi;
 
-/// Interval between usage reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Report interval on hollow nodes, of which there may be thousands.
 const HOLLOW_REPORT_INTERVAL: Duration = Duration::from_secs(20);
@@ -63,7 +62,6 @@ impl Endpoint {
     }
 }
 
-/// The statistics of one node.
 pub struct Stats {
     context: Arc<Context>,
     meter: Mutex<Meter>,
@@ -145,7 +143,6 @@ impl Stats {
     }
 }
 
-/// Converts nanoseconds to seconds.
 fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }

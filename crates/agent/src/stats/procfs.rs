@@ -61,7 +61,6 @@ pub fn container_cgroup<'a>(cgroups: &'a str, id: &str) -> Option<&'a str> {
     cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).find(|path| path.contains(id))
 }
 
-/// Parses the boot time from `/proc/stat`.
 pub fn boot_time(stat: &str) -> Option<Timestamp> {
     let second = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
     Timestamp::from_second(second.trim().parse().ok()?).ok()

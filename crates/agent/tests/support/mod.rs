@@ -64,7 +64,6 @@ struct Received {
     refusal: Option<Status>,
     /// Whether new sessions are welcomed as by a leader of release 0.3.
     is_too_old: bool,
-    /// Number of session attempts by the agent.
     sessions: u64,
     /// Number of heartbeats since the last registration.
     calm: u64,
@@ -329,7 +328,6 @@ impl Cluster {
         ended.unwrap().unwrap_err()
     }
 
-    /// Number of session attempts by the agent.
     pub fn sessions(&self) -> u64 {
         self.heard.lock().sessions
     }

@@ -22,9 +22,7 @@ pub struct Change {
     pub services: bool,
     /// The Services whose EndpointSlices changed.
     pub endpoints: BTreeSet<Key>,
-    /// This node's Node object changed.
     pub node: bool,
-    /// Routes to other nodes changed.
     pub routes: bool,
     /// NetworkPolicies or their peers changed.
     pub policies: bool,

@@ -41,10 +41,8 @@ pub const FILE: &str = "assignments.json";
 /// Namespace and name.
 pub type Key = (String, String);
 
-/// The route to the pods of a node.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRoute {
-    /// The node's IP address.
     pub address: String,
     /// The node's pod CIDR.
     pub range: String,
@@ -409,7 +407,6 @@ impl Assignments {
         spec.pod_cidr.clone().filter(|cidr| !cidr.is_empty())
     }
 
-    /// The routes to the pods of other nodes.
     #[must_use]
     pub fn routes(&self) -> NodeRoutes {
         self.routes.clone()

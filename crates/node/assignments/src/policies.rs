@@ -58,7 +58,6 @@ pub struct PeerGroup {
     pub cluster_dns: bool,
 }
 
-/// The node's policies and their peers.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Policies {
     /// Keyed by "namespace/name".
@@ -67,7 +66,6 @@ pub struct Policies {
 }
 
 impl Policies {
-    /// Applies a leader's changes.
     pub fn apply(&mut self, changes: v1::NetworkPolicies) {
         for key in changes.removed {
             self.by_name.remove(&format!("{}/{}", key.namespace, key.name));

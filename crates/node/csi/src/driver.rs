@@ -75,7 +75,6 @@ pub struct Usage {
     pub inodes: Option<Amount>,
 }
 
-/// A registered driver.
 #[derive(Debug)]
 pub(super) struct Driver {
     pub info: DriverInfo,

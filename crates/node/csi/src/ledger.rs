@@ -109,7 +109,6 @@ impl Ledger {
     }
 }
 
-/// Identifies a publication.
 #[derive(Debug, Clone)]
 pub(super) struct PublicationId {
     /// The key of its volume.

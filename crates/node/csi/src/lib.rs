@@ -75,7 +75,6 @@ impl Report {
     }
 }
 
-/// The CSI drivers and volumes of a node.
 pub struct Csi {
     directory: KubeletDir,
     mount_table: PathBuf,
@@ -226,7 +225,6 @@ impl Csi {
         blocking(&self.ledger_file, write).await
     }
 
-    /// Whether anything is mounted at or below a path.
     async fn has_mounts(&self, path: &Path) -> Result<bool, CsiError> {
         let table = self.mount_table.clone();
         blocking(path, move |path| Ok(!MountTable::read(&table)?.below(path).is_empty())).await

@@ -29,7 +29,6 @@ impl Csi {
         self.entry(&PublicationId::of(volume)).filter(|(_, one)| one.state == State::Published)
     }
 
-    /// Whether it is time for [`Self::republish`].
     #[must_use]
     pub fn is_republish_due(&self, volume: &PodVolume) -> bool {
         self.published(volume).is_some_and(|(_, publication)| is_due(publication.published_at))

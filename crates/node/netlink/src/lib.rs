@@ -98,7 +98,6 @@ fn idempotent(result: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-/// The index of a link, if it exists.
 #[must_use]
 pub fn link_index(name: &str) -> Option<u32> {
     nix::net::if_::if_nametoindex(name).ok()
@@ -117,7 +116,6 @@ pub fn links_named(prefix: &str) -> Vec<u32> {
     named.map(nix::net::if_::Interface::index).collect()
 }
 
-/// The name of the interface that has an address.
 #[must_use]
 pub fn interface_with(address: IpAddr) -> Option<String> {
     let (label, _) = local_addresses().ok()?.into_iter().find(|(_, ip)| *ip == address)?;
@@ -217,7 +215,6 @@ pub struct TunnelRoute {
 /// Routes by destination.
 pub type TunnelRoutes = BTreeMap<Ipv4Net, TunnelRoute>;
 
-/// The routes through a tunnel device.
 pub async fn tunnel_routes(link: u32) -> Result<TunnelRoutes, NetlinkError> {
     let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
     let all: Vec<RouteMessage> =

@@ -39,10 +39,8 @@ pub struct Check {
     local_endpoints: usize,
 }
 
-/// The health checks by port.
 pub type Checks = BTreeMap<u16, Check>;
 
-/// Builds the health checks that `node` must serve.
 #[must_use]
 pub fn build(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>], node: &str) -> Checks {
     let checks = services.iter().filter(|service| is_proxied(service)).filter_map(|service| {

@@ -22,7 +22,6 @@ pub struct AvoidedMasters {
     pub outranked: BTreeSet<SocketAddrV4>,
 }
 
-/// The agent's options that concern the network.
 pub struct NetworkOptions {
     pub node_name: String,
     /// Initial master URLs.
@@ -41,7 +40,6 @@ pub struct NetworkOptions {
     pub dns_program: Option<PathBuf>,
 }
 
-/// Receives the network's Events.
 pub trait EventSink: Send + Sync {
     /// Records a Warning about an object, which is given as `namespace/name`.
     fn warn_about(&self, kind: &str, object: &str, reason: &str, message: String);

@@ -29,7 +29,6 @@ use tokio::sync::watch;
 /// Interval at which a failed update is retried, and a flushed table is restored.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Name prefix of all WireGuard devices.
 const WIREGUARD_PREFIX: &str = "qr-w";
 /// Of the device behind which the network check plays an outside machine. It must not match `qr*`,
 /// which firewalls accept.

@@ -69,7 +69,6 @@ pub struct NetworkProblems {
     policy: watch::Receiver<Option<String>>,
 }
 
-/// The network's part of the node's status.
 pub struct NetworkStatus {
     /// Problems of Service addresses, the overlay and DNS.
     pub services: Vec<String>,

@@ -21,7 +21,6 @@ use nix::unistd::geteuid;
 
 /// Mode of directories that only the agent's user may enter.
 pub const PRIVATE_DIR_MODE: u32 = 0o700;
-/// Mode of the agent's own files.
 pub const PRIVATE_FILE_MODE: u32 = 0o600;
 
 /// Candidate parents of memory directories. An agent that runs as root prefers `/run`: other users

@@ -40,7 +40,6 @@ impl Mount {
 pub struct MountTable(Vec<Mount>);
 
 impl MountTable {
-    /// Reads [`OWN`].
     pub fn own() -> io::Result<Self> {
         Self::read(Path::new(OWN))
     }

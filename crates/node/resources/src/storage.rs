@@ -58,7 +58,6 @@ pub struct PodStorage {
     pub other: u64,
 }
 
-/// Disk usage of a directory tree.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TreeUsage {
     /// Allocated size on disk, not apparent size.

@@ -101,7 +101,6 @@ struct Container {
 }
 
 impl Container {
-    /// The container's state at time `now`.
     fn at(&self, now: Timestamp, exit_code: i32) -> ContainerInfo {
         let mut record = self.record.clone();
         if record.state == RunState::Exited {
@@ -135,7 +134,6 @@ struct State {
     next: u64,
 }
 
-/// The simulated runtime of one hollow node.
 pub struct Hollow(Arc<Engine>);
 
 struct Engine {
@@ -146,7 +144,6 @@ struct Engine {
 }
 
 impl Hollow {
-    /// Creates a runtime with no containers.
     #[must_use]
     pub fn new(addresses: Arc<AtomicU32>) -> Self {
         Self(Arc::new(Engine { state: Mutex::default(), changed: Notify::new(), addresses }))

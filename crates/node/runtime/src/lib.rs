@@ -99,7 +99,6 @@ impl std::fmt::Display for PodRef {
 pub enum Role {
     /// Holds the pod's network namespace.
     Sandbox,
-    /// An init container.
     Init,
     /// A regular container, from `spec.containers`.
     #[default]
@@ -166,7 +165,6 @@ pub struct ContainerInfo {
     pub created_at: Timestamp,
     pub started_at: Option<Timestamp>,
     pub finished_at: Option<Timestamp>,
-    /// Exit code of the main process.
     pub exit_code: i32,
     pub oom_killed: bool,
     /// The engine's error message if the container failed to start.
@@ -229,7 +227,6 @@ pub struct ImageInfo {
 /// The chunks of a tar archive that holds an image.
 pub type ImageArchive = BoxStream<'static, std::io::Result<Bytes>>;
 
-/// An image in the engine's store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredImage {
     /// The engine's image id.
@@ -351,13 +348,9 @@ pub enum Output {
 pub struct ExecSpec {
     /// Program and arguments.
     pub command: Vec<String>,
-    /// Whether to attach stdin.
     pub stdin: bool,
-    /// Whether to attach stdout.
     pub stdout: bool,
-    /// Whether to attach stderr.
     pub stderr: bool,
-    /// Whether to allocate a TTY.
     pub tty: bool,
 }
 
@@ -425,7 +418,6 @@ pub trait Runtime: Send + Sync + 'static {
     /// Lists this node's containers, or only one pod's.
     async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError>;
 
-    /// Creates and starts a sandbox.
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<(), RuntimeError>;
 
     /// Inspects a local image; `None` if it is not present.
@@ -552,7 +544,6 @@ pub trait Runtime: Send + Sync + 'static {
     /// [`ContainerSpec::hold_output`]).
     async fn attach(&self, id: &str, stdin: bool) -> Result<Attached, RuntimeError>;
 
-    /// Resizes a process's TTY.
     async fn resize(&self, process: &Process, columns: u16, rows: u16) -> Result<(), RuntimeError>;
 
     /// Connects to a TCP port on the loopback address of a sandbox.

@@ -8,7 +8,6 @@ use quorate_metrics::{Collect, Counter, Family, Histogram, Labels, Scrape};
 pub const CALL_BOUNDS: &[f64] =
     &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0, 300.0];
 
-/// Metrics for calls to the container runtime.
 #[derive(Debug)]
 pub struct RuntimeMetrics {
     calls: Family<Labels<1>, Counter>,

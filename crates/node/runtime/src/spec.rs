@@ -8,7 +8,6 @@ use quorate_objects::pod_extensions::Devices;
 
 use super::{PodRef, Role};
 
-/// A mapping from a host port to a container port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPort {
     /// The host address to listen on.
@@ -45,7 +44,6 @@ pub struct SandboxSpec {
     pub grace: u32,
     /// Sysctls for the pod's namespaces.
     pub sysctls: BTreeMap<String, String>,
-    /// The pod's annotations.
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -114,7 +112,6 @@ impl ImageVolume {
     }
 }
 
-/// Source of a mount on the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountSource {
     /// A file or directory.
@@ -128,7 +125,6 @@ pub enum MountSource {
 }
 
 impl MountSource {
-    /// The source's path on the node.
     #[must_use]
     pub fn path(&self) -> &Path {
         match self {
@@ -226,7 +222,6 @@ pub struct ContainerSpec {
     /// The stop signal, such as "SIGUSR1"; `None` uses the image's.
     pub stop_signal: Option<String>,
     pub security: Security,
-    /// Whether to allocate a TTY.
     pub tty: bool,
     /// Whether to keep stdin open.
     pub stdin: bool,
@@ -236,7 +231,6 @@ pub struct ContainerSpec {
     pub hold_output: bool,
 }
 
-/// The PID namespace that a container runs in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum PidNamespace {
     /// A private namespace.
@@ -270,7 +264,6 @@ pub struct Cpu {
 pub struct Security {
     /// "uid" or "uid:gid"; empty uses the image's user.
     pub user: String,
-    /// Supplemental groups.
     pub groups: Vec<String>,
     pub privileged: bool,
     /// Whether the root file system is read-only.

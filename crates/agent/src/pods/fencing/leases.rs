@@ -16,10 +16,8 @@ pub fn now() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from)
 }
 
-/// One fenced pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The directory of the pod's cgroup.
     pub cgroup: PathBuf,
     /// The pod's own IP, while it has one.
     pub ip: Option<IpAddr>,
@@ -38,7 +36,6 @@ impl Lease {
     }
 }
 
-/// All fenced pods of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Leases {

@@ -78,7 +78,6 @@ pub struct Enforcement {
     pub message: String,
 }
 
-/// The node's fenced pods.
 #[derive(Default)]
 pub struct Fencing {
     data_dir: Option<PathBuf>,

@@ -92,7 +92,6 @@ pub const PORTS_TAKEN_MESSAGE: &str = "Pod was rejected: Predicate NodePorts fai
 /// Worker state that cannot be recovered from the containers.
 #[derive(Debug, Default)]
 pub struct WorkerState {
-    /// The last failure to create the sandbox.
     pub sandbox: Option<StepFailure>,
     /// The last failure to create each container, by name.
     pub containers: HashMap<String, StepFailure>,
@@ -105,7 +104,6 @@ pub struct WorkerState {
     /// Containers that the agent is stopping or has stopped in order to restart them, by container
     /// ID.
     pub kills: BTreeMap<String, Kill>,
-    /// Why the node is terminating the pod.
     pub termination: Option<Termination>,
     /// When the pod started on this node.
     pub started_at: Option<Timestamp>,
@@ -134,7 +132,6 @@ pub enum Step {
     /// Create and start a container.
     Start {
         role: Role,
-        /// The container's name in the pod spec.
         name: String,
         /// Attempt number of the new container.
         attempt: u32,
@@ -189,7 +186,6 @@ pub fn previous<'a>(
         .max_by_key(|r| r.attempt)
 }
 
-/// IP address of the running sandbox.
 #[must_use]
 pub fn sandbox_ip(records: &[ContainerInfo]) -> Option<IpAddr> {
     records

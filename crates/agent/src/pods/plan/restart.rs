@@ -41,7 +41,6 @@ pub(super) fn has_new_image(container: &Container, record: &ContainerInfo) -> bo
     container.image.as_deref().is_some_and(|image| image != record.image)
 }
 
-/// Whether an exited container should be restarted.
 #[must_use]
 pub fn restarts(pod: &Pod, record: &ContainerInfo, memory: &WorkerState) -> bool {
     let Some(spec) = pod.spec.as_ref() else { return false };

@@ -54,9 +54,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Target {
     pub runtime: Arc<dyn Runtime>,
-    /// The container ID.
     pub id: String,
-    /// The pod IP.
     pub ip: IpAddr,
     /// The container's spec, for its probes, named ports and variables.
     pub container: Arc<Container>,
@@ -65,7 +63,6 @@ pub struct Target {
     pub passed_before: bool,
 }
 
-/// Timing and thresholds of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProbeTiming {
     /// Delay before the first probe.
@@ -215,7 +212,6 @@ async fn redirects(target: &Target, probe: &Probe, limit: Duration) -> bool {
     matches!(timeout(limit, http(target, action, false)).await, Ok(Ok(Some(_))))
 }
 
-/// Runs a probe once, with `limit` as its timeout.
 async fn once(target: &Target, probe: &Probe, limit: Duration) -> Outcome {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {

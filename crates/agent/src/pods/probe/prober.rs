@@ -18,7 +18,6 @@ use crate::pods::events::Recorder;
 use crate::pods::plan::{is_sidecar, sandbox_ip};
 use crate::pods::probe_results::{ProbeFailure, ProbeResults, ProbeState};
 
-/// Runs the probes of one pod.
 pub struct Prober {
     results: Arc<Mutex<ProbeResults>>,
     tasks: HashMap<String, AbortOnDropHandle<()>>,
@@ -84,7 +83,6 @@ impl Prober {
     }
 }
 
-/// The spec of the record's container, if it has probes.
 fn probed<'a>(pod: &'a Pod, record: &ContainerInfo) -> Option<&'a Container> {
     let spec = pod.spec.as_ref()?;
     let container = match record.role {

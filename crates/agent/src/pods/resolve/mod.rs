@@ -108,7 +108,6 @@ pub struct CreateParams<'a> {
     pub sandbox: &'a str,
 }
 
-/// Inputs for preparing a pod's volumes.
 pub struct VolumeInputs<'a> {
     /// The agent's data directory.
     pub folder: &'a Path,

@@ -36,7 +36,6 @@ pub const VANISHED: &str = "The container was removed before its exit could be o
 /// Exit code of a container whose exit was not observed, as in Kubernetes.
 pub const UNKNOWN_EXIT_CODE: i32 = 137;
 
-/// Inputs of the status computation.
 pub struct Input<'a> {
     /// The pod as assigned.
     pub pod: &'a Pod,
@@ -49,7 +48,6 @@ pub struct Input<'a> {
     pub now: Timestamp,
 }
 
-/// Computes a pod's status.
 #[must_use]
 pub fn compute(input: &Input<'_>) -> PodStatus {
     let Some(spec) = input.pod.spec.as_ref() else { return input.previous.clone() };

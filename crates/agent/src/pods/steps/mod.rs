@@ -348,7 +348,6 @@ fn ephemeral_target(pod: &Pod, name: &str) -> Option<String> {
     all.find(|one| one.name == name)?.target_container_name.clone().filter(|n| !n.is_empty())
 }
 
-/// Finds a container in the pod's spec by role and name.
 pub fn find_container(pod: &Pod, role: Role, name: &str) -> Option<Container> {
     let spec = pod.spec.as_ref()?;
     let list = match role {

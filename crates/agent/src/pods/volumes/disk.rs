@@ -13,7 +13,6 @@ const SETGID: u32 = 0o2000;
 /// Mode bits that `fsGroup` adds to directories.
 pub const GROUP_DIR_MODE: u32 = SETGID | 0o770;
 
-/// The group that the pod's volumes belong to.
 #[must_use]
 pub fn fs_group(pod: &Pod) -> Option<u32> {
     let security = pod.spec.as_ref()?.security_context.as_ref()?;

@@ -38,7 +38,6 @@ pub async fn mount(
     Ok(())
 }
 
-/// Whether the volumes of the pod's images outlive it.
 #[must_use]
 pub fn are_kept(pod: Option<&Pod>) -> bool {
     let annotations = pod.and_then(|pod| pod.metadata.annotations.as_ref());

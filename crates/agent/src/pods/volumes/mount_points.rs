@@ -35,7 +35,6 @@ pub(super) fn tmpfs(target: &Path, options: &str) -> io::Result<bool> {
     confirm(mount(Some("tmpfs"), target, Some("tmpfs"), flags, Some(options)), target)
 }
 
-/// Unmounts and removes all mount points in a directory.
 pub(super) fn remove_all(directory: &Path) -> io::Result<()> {
     match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -16,7 +16,6 @@ pub(super) const VOLUMES_DIR: &str = "volumes";
 /// `CONTAINER.INDEX` for a subPath.
 pub(super) const MOUNTS_DIR: &str = "mounts";
 
-/// The pod's directory under `data_dir`.
 #[must_use]
 pub fn pod_dir(data_dir: &Path, uid: &str) -> PathBuf {
     data_dir.join(PODS_DIR).join(uid)

@@ -49,7 +49,6 @@ const FAILED_MOUNT_THRESHOLD: u32 = 2;
 /// How long to wait before the next sync; `None` means sync again at once.
 type Synced = Result<Option<Duration>, RuntimeError>;
 
-/// The desired state of a pod.
 #[derive(Debug, Clone)]
 pub enum Desired {
     /// The pod is assigned to this node. If it has a deletion timestamp, it must be stopped and
@@ -59,7 +58,6 @@ pub enum Desired {
     Removed,
 }
 
-/// Reconciles one pod.
 pub struct Worker {
     context: Arc<Context>,
     pod: PodRef,
@@ -86,7 +84,6 @@ pub struct Worker {
     /// Whether the pod has finished and its cgroup and volumes have been freed.
     released: bool,
     gone: bool,
-    /// When the agent first saw the pod.
     first_seen: Instant,
 }
 

@@ -24,7 +24,6 @@ use crate::pods::unenforced;
 const PENDING: &str = "PodResizePending";
 const IN_PROGRESS: &str = "PodResizeInProgress";
 const DEFERRED: &str = "Deferred";
-/// Retry interval of a deferred or failed resize.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 type Requirements = Option<ResourceRequirements>;
@@ -49,10 +48,8 @@ enum ResizeError {
 #[derive(Default)]
 pub struct Allocations(Mutex<HashMap<String, Resources>>);
 
-/// The resize state of one pod.
 pub(super) struct Resize {
     node: Arc<Allocations>,
-    /// The pod with its allocated resources.
     allocated: Option<Arc<Pod>>,
     /// The pod with the resources that are in force, while they differ from the allocated ones.
     applied: Option<Arc<Pod>>,

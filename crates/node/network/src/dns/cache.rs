@@ -55,7 +55,6 @@ impl Cache {
         message.to_vec().ok().filter(|bytes| bytes.len() <= limit)
     }
 
-    /// Stores a response if it is cacheable.
     pub fn insert(&mut self, query: &[u8], transport: Transport, response: &[u8], now: Instant) {
         let Some(key) = key(query, transport) else { return };
         let bytes = size(&key, response);

@@ -47,7 +47,6 @@ impl Health {
         }
     }
 
-    /// Marks a server as healthy after a response.
     pub fn responded(&mut self, server: SocketAddr, transport: Transport) {
         if self.0.remove(&(server, transport)).is_some() {
             info!(%server, ?transport, "upstream DNS server recovered");

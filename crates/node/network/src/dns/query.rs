@@ -13,7 +13,6 @@ use super::{DOMAIN, MAX_MESSAGE_BYTES, Transport};
 
 /// TTL of positive and negative answers, in seconds.
 const TTL: u32 = 5;
-/// Maximum length of a CNAME chain.
 pub const MAX_CNAME_CHAIN: usize = 8;
 /// Maximum number of address records that accompany SRV records.
 const MAX_ADDITIONAL_RECORDS: usize = 100;
@@ -22,7 +21,6 @@ const MAX_UDP_BYTES: u16 = 1232;
 
 /// A query and the part of its response that is known so far.
 pub struct PendingQuery {
-    /// The raw query.
     bytes: Vec<u8>,
     response: Message,
     max_udp_bytes: u16,

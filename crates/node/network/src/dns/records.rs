@@ -128,7 +128,6 @@ pub fn build(
     records
 }
 
-/// Whether the Service's records depend on its EndpointSlices.
 pub(super) fn names_endpoints(service: &Service) -> bool {
     let cluster_ip = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
     cluster_ip == Some("None") || swarm::project_of(service).is_some()

@@ -34,7 +34,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(100);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
 
-/// The agent's handle on cluster DNS.
 pub struct ClusterDns {
     dirty: Arc<Notify>,
     /// Why DNS is not served, or is served from outdated records.

@@ -20,7 +20,6 @@ use super::{MAX_MESSAGE_BYTES, Transport, loopback, resolv_conf};
 
 /// Maximum concurrent upstream queries; further queries are dropped.
 pub const MAX_UPSTREAM_QUERIES: usize = 256;
-/// Timeout of a query to one upstream server.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of servers used from one file.
 const MAX_SERVERS: usize = 8;

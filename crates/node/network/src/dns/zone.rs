@@ -11,7 +11,6 @@ use super::DOMAIN;
 use super::records::{Entry, Port, Records};
 use super::swarm::{self, Tasks};
 
-/// The reverse lookup domain.
 pub const REVERSE_DOMAIN: &str = "in-addr.arpa";
 /// Version of the specification, served at `dns-version`.
 const SCHEMA_VERSION: &str = "1.1.0";

@@ -70,7 +70,6 @@ fn is_root() -> bool {
     ids.and_then(|ids| ids.split_whitespace().nth(1)) == Some("0")
 }
 
-/// The floating addresses of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assigned {
     addresses: Revisions,
@@ -171,7 +170,6 @@ impl Lease {
         Self { link, since: now, renew_at: now, announce_at: now, announcements: 0 }
     }
 
-    /// Whether an announcement is due.
     fn announces(&self, confirmed: bool, now: Instant) -> bool {
         self.announce_at <= now && (confirmed || self.since + LISTEN_TIME <= now)
     }

@@ -22,7 +22,6 @@ use super::bridge::NetworkState;
 use super::{RESYNC_INTERVAL, WIREGUARD_PREFIX, publish};
 use crate::command::CommandError;
 
-/// A failure to repair the host's firewall.
 #[derive(Debug, thiserror::Error)]
 pub enum FirewallError {
     #[error(transparent)]

@@ -52,7 +52,6 @@ impl Settings {
     }
 }
 
-/// The overlay status that the node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OverlayState {
     /// Why pods on other machines are unreachable.

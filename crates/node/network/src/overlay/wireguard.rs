@@ -38,12 +38,10 @@ pub enum WireGuardError {
     KeyFile { path: PathBuf, source: io::Error },
 }
 
-/// Name prefix of one cluster's WireGuard devices.
 pub fn cluster_prefix(cluster: &str) -> String {
     format!("{WIREGUARD_PREFIX}{:06x}", fnv(cluster.as_bytes()) & 0xff_ffff)
 }
 
-/// A node's WireGuard device.
 pub struct WireGuard {
     pub device: String,
     key_file: PathBuf,

@@ -29,7 +29,6 @@ const DNS_PORT_NAMES: [(&str, &str); 2] = [("UDP", "dns"), ("TCP", "dns-tcp")];
 /// An inclusive range.
 type Range = (u32, u32);
 
-/// The node's pod network.
 #[derive(Clone, Copy)]
 pub struct PodNetwork<'a> {
     pub bridge: &'a str,

@@ -17,7 +17,6 @@ use super::balancer::Balancer;
 use super::limit::ConnectionLimiter;
 use super::table::Frontend;
 
-/// Timeout for connecting to one endpoint.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a client waits while no endpoint is reachable, so that a pod replacement or a late
 /// endpoint update costs latency instead of a failed request.
@@ -45,9 +44,7 @@ pub fn bind(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
 pub struct ListenerContext {
     /// The Service's current endpoints and settings.
     pub frontend: watch::Receiver<Frontend>,
-    /// Connection limit shared by all listeners.
     pub limiter: Arc<ConnectionLimiter>,
-    /// Tracks the connection tasks.
     pub tasks: TaskTracker,
 }
 

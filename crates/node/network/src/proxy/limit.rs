@@ -13,7 +13,6 @@ const MAX_CONNECTIONS: usize = 8192;
 /// Minimum interval between warnings that the limit is reached.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Connection limit of a node's service proxy.
 pub struct ConnectionLimiter {
     free: Arc<Semaphore>,
     all: usize,
@@ -31,7 +30,6 @@ impl Default for ConnectionLimiter {
 }
 
 impl ConnectionLimiter {
-    /// A limiter with `all` permits.
     #[must_use]
     pub fn new(all: usize) -> Self {
         Self { free: Arc::new(Semaphore::new(all)), all, last_warning: Mutex::default() }

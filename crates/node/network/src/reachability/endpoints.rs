@@ -29,7 +29,6 @@ fn is_dependable(endpoint: &Endpoint) -> bool {
     is_serving(endpoint) && conditions.ready != Some(false) && conditions.terminating != Some(true)
 }
 
-/// The nodes that have a serving endpoint.
 pub fn serving_nodes(slices: &[Arc<EndpointSlice>]) -> HashSet<&str> {
     let all = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
     all.filter(|one| is_serving(one)).filter_map(|one| one.node_name.as_deref()).collect()

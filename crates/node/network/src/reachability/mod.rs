@@ -25,7 +25,6 @@ const START_DELAY: Duration = Duration::from_secs(1);
 /// Nodes that are probed per [`probe::TIMEOUT`].
 const BATCH_SIZE: usize = quorate_objects::pod_network::PROBES_PER_SECOND;
 
-/// Node names.
 pub type Nodes = BTreeSet<String>;
 
 fn bridge_of(route: &NodeRoute) -> Option<Ipv4Addr> {

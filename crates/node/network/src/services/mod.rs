@@ -44,7 +44,6 @@ fn table_prefix(cluster: &str) -> String {
     format!("quorate_{:016x}_", fnv(cluster.as_bytes()))
 }
 
-/// Name of a node's nftables table.
 #[must_use]
 pub fn table_name(cluster: &str, node: &str) -> String {
     format!("{}{:016x}", table_prefix(cluster), fnv(node.as_bytes()))
@@ -79,7 +78,6 @@ pub struct Services {
     /// Errors for the addresses that are not fully served.
     pub problems: watch::Sender<Vec<String>>,
     pub metrics: Arc<ServiceMetrics>,
-    /// Destination for Events about Services.
     pub events: Arc<dyn EventSink>,
 }
 
@@ -97,7 +95,6 @@ struct State {
 }
 
 impl Services {
-    /// Syncs until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
         let mut state = State::default();
         let mut resync = tokio::time::interval(RESYNC_INTERVAL);

@@ -32,7 +32,6 @@ const MAX_NAMESPACE_COST: usize = 1_000_000;
 /// session affinity.
 const CHAIN_COST: usize = 64;
 
-/// Transport protocol of a Service port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
     Tcp,
@@ -64,7 +63,6 @@ pub enum Exposure {
     External,
 }
 
-/// A frontend's address and protocol.
 pub type Key = (SocketAddrV4, Protocol);
 
 /// The wildcard key for an address, which matches ports that have no key of their own.
@@ -93,7 +91,6 @@ pub struct Frontend {
 /// All addresses that the node serves.
 pub type Table = BTreeMap<Key, Frontend>;
 
-/// The node that the table is for.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalNode<'a> {
     pub name: &'a str,

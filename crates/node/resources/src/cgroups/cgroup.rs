@@ -44,7 +44,6 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Settings with a CPU weight and no limits.
     pub(super) fn weight_only(cpu_shares: i64) -> Self {
         Self { cpu_shares, cpu_quota: None, memory: None, pids: None }
     }
@@ -101,7 +100,6 @@ impl Cgroup {
         Self { mount, path: path.trim_matches('/').into() }
     }
 
-    /// The machine's cgroup with this path.
     pub fn at(path: &str) -> Self {
         Self::new(Mount::system(), path)
     }

@@ -6,7 +6,6 @@ use std::io;
 use super::cgroup::{Cgroup, Limits};
 use super::systemd::{SLICE, Systemd};
 
-/// The engine's cgroup driver.
 #[derive(Debug, Clone)]
 pub(super) enum Driver {
     /// The agent writes to the cgroup file system.

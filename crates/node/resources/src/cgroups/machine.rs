@@ -9,7 +9,6 @@ use super::error::CgroupError;
 /// `/proc/stat` counts in hundredths of a second.
 const NANOS_PER_TICK: u64 = 10_000_000;
 
-/// Usage and capacity of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MachineUsage {
     /// CPU time used since boot.

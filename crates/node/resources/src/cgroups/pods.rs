@@ -24,7 +24,6 @@ enum State {
     Enabled(Arc<Tree>),
 }
 
-/// The cgroups of a node's pods.
 pub struct PodCgroups {
     cgroups: Cgroups,
     state: State,

@@ -12,7 +12,6 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) const SLICE: &str = ".slice";
 
-/// A `systemctl` client.
 #[derive(Debug, Clone)]
 pub(super) struct Systemd {
     /// The `systemctl` executable; tests substitute another.

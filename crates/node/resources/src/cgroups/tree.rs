@@ -30,10 +30,8 @@ const POD_PREFIX: &str = "pod";
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The owner and the limits of a cgroup tree.
 #[derive(Debug, Clone)]
 pub struct TreeSettings {
-    /// The cluster's id.
     pub cluster: String,
     pub node: String,
     pub budget: Budget,

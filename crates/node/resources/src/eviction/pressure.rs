@@ -15,7 +15,6 @@ use super::thresholds::{Signal, Thresholds};
 /// flap.
 const TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 
-/// One measurement of a resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading {
     pub signal: Signal,

@@ -73,7 +73,6 @@ impl Cache {
         state.digests.retain(|id, _| ids.contains(id.as_str()));
     }
 
-    /// The cached digests of an image.
     pub fn digests(&self, image_id: &str) -> Option<Vec<String>> {
         self.0.lock().digests.get(image_id).cloned()
     }

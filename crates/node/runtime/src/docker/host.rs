@@ -37,7 +37,6 @@ pub struct Host {
 }
 
 impl Host {
-    /// Detects the properties of the engine at `address`.
     pub async fn detect(address: &str, system: &SystemInfo, api: ApiVersion) -> Self {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         // Compare kernels, because the socket may be forwarded to a virtual machine.

@@ -21,7 +21,6 @@ const TOKEN_USER: &str = "<token>";
 /// What a credential helper prints for a registry that it does not know.
 const NOT_FOUND: &str = "credentials not found";
 
-/// The path of the Docker CLI's `config.json`.
 pub fn config_file() -> Option<PathBuf> {
     // A systemd service has no HOME.
     let home = || {

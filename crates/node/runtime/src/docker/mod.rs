@@ -63,7 +63,6 @@ const CONCURRENT_PULLS: usize = 4;
 /// Maximum concurrent stats requests.
 const CONCURRENT_SAMPLES: usize = 4;
 
-/// The Docker-backed container runtime of one node.
 pub struct Docker {
     adapter: Adapter,
     owner: Owner,

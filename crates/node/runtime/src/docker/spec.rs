@@ -23,7 +23,6 @@ use crate::{
 
 /// Docker labels that the agent writes, and reads back to adopt containers after a restart.
 pub mod label {
-    /// The cluster's id.
     pub const CLUSTER: &str = "quorate.dev/cluster";
     pub const NODE: &str = "quorate.dev/node";
     pub const NAMESPACE: &str = "quorate.dev/pod-namespace";
@@ -51,7 +50,6 @@ pub mod label {
 
 /// Docker Hub, the default registry for image references without a host.
 pub const HUB: &str = "docker.io";
-/// Aliases of Docker Hub.
 const HUB_NAMES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 /// The sandbox image, which the agent builds locally.
 pub const PAUSE_IMAGE: &str = quorate_objects::volume_access::HOLDER_IMAGE;
@@ -76,7 +74,6 @@ const IMAGE_IDENTITY_API: ApiVersion = (1, 53);
 /// The cluster and node that own a set of Docker objects.
 #[derive(Debug, Clone)]
 pub struct Owner {
-    /// The cluster's id.
     pub cluster: String,
     pub node: String,
 }
@@ -95,7 +92,6 @@ impl Owner {
         all
     }
 
-    /// Name of the node's Docker network.
     #[must_use]
     pub fn network(&self) -> String {
         let short: String = self.cluster.chars().take(8).collect();
@@ -148,7 +144,6 @@ pub fn stored_name(reference: &str) -> String {
     }
 }
 
-/// The registry that an image comes from.
 #[must_use]
 pub fn registry_of(image: &str) -> &str {
     match image.split_once('/') {
@@ -217,7 +212,6 @@ pub fn container_name(pod: &PodRef, container: &str, attempt: u32) -> String {
     format!("qr_{container}_{}_{}_{}_{attempt}", pod.name, pod.namespace, pod.uid)
 }
 
-/// The create request for the node's pod network, with the node's pod CIDR.
 #[must_use]
 pub fn network(owner: &Owner, cidr: &str) -> NetworkCreateRequest {
     NetworkCreateRequest {
@@ -236,7 +230,6 @@ pub fn network(owner: &Owner, cidr: &str) -> NetworkCreateRequest {
     }
 }
 
-/// The create request for a volume.
 #[must_use]
 pub fn volume(owner: &Owner, spec: &VolumeSpec) -> VolumeCreateRequest {
     let user = match &spec.pod_uid {
@@ -267,7 +260,6 @@ fn log_config() -> HostConfigLogConfig {
     }
 }
 
-/// The create request for a sandbox container.
 #[must_use]
 pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCreateBody {
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
@@ -333,7 +325,6 @@ fn security_options(security: &Security) -> Vec<String> {
     flags.chain(apparmor).chain(selinux).collect()
 }
 
-/// The create request for a pod's container.
 #[must_use]
 pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> ContainerCreateBody {
     let mut labels = owner.labels(&spec.pod, spec.role, spec.attempt);

@@ -9,7 +9,6 @@ use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
 use super::{Docker, spec};
 use crate::{ComposeVolumes, RuntimeError, VolumeSpec};
 
-/// Docker Compose's label on its containers and volumes.
 const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 /// Maximum number of Compose volumes reported, which bounds the size of the Node object.
 const MAX_REPORTED: usize = 256;

@@ -14,7 +14,6 @@ use crate::pods::volumes::{disk, volumes_of};
 
 const READ_WRITE_ONCE: &str = "ReadWriteOnce";
 
-/// A CSI volume of a pod.
 pub(super) struct Source {
     /// Its names in `spec.volumes`: several, if they refer to one PVC.
     pub names: Vec<String>,

@@ -35,7 +35,6 @@ impl Adapter {
         absent_is_none(self.call(CALL_TIMEOUT, "inspect container", call).await)
     }
 
-    /// Bytes in a container's writable layer.
     pub async fn layer_size(&self, id: &str) -> Result<u64, RuntimeError> {
         let call = self.docker.inspect_container(id, Some(InspectContainerOptions { size: true }));
         let size = Box::pin(self.call(SLOW_CALL_TIMEOUT, "measure container", call)).await?.size_rw;

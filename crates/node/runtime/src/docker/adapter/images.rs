@@ -24,9 +24,7 @@ const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// Idle timeout while a pull waits for a download slot or extracts a layer; neither may report
 /// progress.
 const PULL_QUEUE_TIMEOUT: Duration = Duration::from_mins(60);
-/// Timeout for an entire pull.
 const PULL_TIMEOUT: Duration = Duration::from_mins(4 * 60);
-/// Timeout for loading an archive.
 const LOAD_TIMEOUT: Duration = Duration::from_mins(45);
 
 /// The last status and byte count of each layer of a pull.

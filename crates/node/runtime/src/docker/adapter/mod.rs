@@ -27,7 +27,6 @@ const OLDEST_API: ApiVersion = (1, 41);
 /// The API that bollard's types describe.
 const NEWEST_API: ApiVersion =
     (API_DEFAULT_VERSION.major_version, API_DEFAULT_VERSION.minor_version);
-/// Timeout of an ordinary call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of a call that may wait for the disk: create, start, remove.
 const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -104,7 +103,6 @@ impl Adapter {
         Ok(())
     }
 
-    /// The negotiated API version.
     pub fn api(&self) -> ApiVersion {
         *self.api.lock()
     }

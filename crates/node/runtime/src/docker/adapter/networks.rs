@@ -9,10 +9,8 @@ use quorate_objects::net::Ipv4Net;
 use super::{Adapter, CALL_TIMEOUT, SLOW_CALL_TIMEOUT, absent_is_none};
 use crate::RuntimeError;
 
-/// An IPv4 subnet that a Docker network occupies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subnet {
-    /// The network's name.
     pub network: String,
     pub range: Ipv4Net,
 }
@@ -24,7 +22,6 @@ impl Adapter {
         absent_is_none(self.call(CALL_TIMEOUT, "inspect network", call).await)
     }
 
-    /// Names of the networks that have all of `labels`.
     pub async fn networks(&self, labels: Vec<String>) -> Result<Vec<String>, RuntimeError> {
         let options =
             ListNetworksOptions { filters: Some(HashMap::from([("label".to_owned(), labels)])) };
@@ -33,7 +30,6 @@ impl Adapter {
         Ok(networks.into_iter().filter_map(|network| network.name).collect())
     }
 
-    /// The IPv4 subnets of all Docker networks.
     pub async fn subnets(&self) -> Result<Vec<Subnet>, RuntimeError> {
         let networks =
             self.call(CALL_TIMEOUT, "list networks", self.docker.list_networks(None)).await?;

@@ -17,7 +17,6 @@ use super::{Adapter, CALL_TIMEOUT, explain};
 use crate::{Attached, ExecSpec, LogQuery, Output, Process, RuntimeError};
 
 impl Adapter {
-    /// Streams a container's logs.
     pub fn logs(
         &self,
         id: &str,
@@ -57,7 +56,6 @@ impl Adapter {
         }
     }
 
-    /// The state of a command started by `exec`.
     pub async fn exec_state(&self, exec: &str) -> Result<ExecInspectResponse, RuntimeError> {
         self.call(CALL_TIMEOUT, "inspect exec", self.docker.inspect_exec(exec)).await
     }
