@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::own::release::KIND;
 use quorate_registry::RegistryOptions;
 use quorate_store::MemoryStore;

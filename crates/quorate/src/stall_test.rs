@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use tempfile::NamedTempFile;
 use tracing::subscriber::DefaultGuard;
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_pki::{CertificateAuthority, Profile};
 
 use super::*;

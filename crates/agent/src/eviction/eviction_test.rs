@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use futures::FutureExt as _;
 
 use super::*;

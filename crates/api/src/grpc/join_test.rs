@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use quorate_admin::Admin;
 use quorate_objects::bootstrap_token;
 use quorate_pki::Subject;

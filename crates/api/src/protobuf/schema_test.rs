@@ -1,5 +1,4 @@
 //! Compares `proto/kubernetes` with k8s-openapi, because the decoder drops fields that it does not know.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_store::{MemoryStore, Store as _, TxnRequest, verify_snapshot_file};
 use tempfile::TempDir;
 use tokio::sync::mpsc;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_store::KeyRange;
 
 use super::{AccessGuard, Privilege, Rights};

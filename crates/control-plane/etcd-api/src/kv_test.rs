@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_server::Kv as _;
 use quorate_proto::etcd::etcdserverpb::{

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use futures::stream;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_server::Kv as _;

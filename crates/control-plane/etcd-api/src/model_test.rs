@@ -1,6 +1,5 @@
 //! Model-based tests: random operations on the etcd services are compared with a trivial model of
 //! etcd that keeps a full copy of all keys per revision. Also sends random bytes to every method.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
 

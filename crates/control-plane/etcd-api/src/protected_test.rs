@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_encryption::{ACTIVE_KEY, ETCD_AUTH_KEY, Keys};
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::auth_server::Auth as _;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_store::MemoryStore;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

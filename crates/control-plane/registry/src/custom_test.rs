@@ -1,5 +1,4 @@
 //! Tests of CRDs and custom resources through the registry's regular read and write paths.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,4 @@
 //! Compares paginated lists with a model, while the objects change between pages.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
 

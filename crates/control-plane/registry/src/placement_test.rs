@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_store::{MemoryStore, Store as _};
 use serde_json::json;
 

@@ -1,5 +1,4 @@
 //! Tests of the registry's read, write and watch semantics, against an in-memory store.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

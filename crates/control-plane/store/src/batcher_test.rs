@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::*;
 
 fn all(_: &[u32], _: &u32) -> Fit {

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use prost::Message as _;
 use serde_json::{Value, json};
 

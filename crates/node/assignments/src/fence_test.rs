@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use super::*;
 
 /// Offers a message with the Node `uid` to an agent that holds the Node "own".

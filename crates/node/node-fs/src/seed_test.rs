@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::os::unix::fs::MetadataExt as _;
 
 use tar::EntryType::{self, Directory, Fifo, Link, Regular, Symlink};

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::*;
 
 /// Reserves on a disk with a reserve of 20 bytes and no free inodes.

@@ -1,7 +1,5 @@
 //! Tests against the `restic` in `PATH`.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};

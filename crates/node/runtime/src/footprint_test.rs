@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::*;
 
 fn entry(kind: u8, path: &str, size: u64, content: &[u8]) -> Vec<u8> {

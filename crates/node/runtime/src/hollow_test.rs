@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use super::*;
 use crate::docker::spec::tests::{container_spec, sandbox_spec};
 

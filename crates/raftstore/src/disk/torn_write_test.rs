@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use rocksdb::{DB, DBRecoveryMode, Options, WriteOptions};
 
 use super::*;

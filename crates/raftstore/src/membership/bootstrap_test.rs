@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use super::JoinDecision::{DataLost, New, NoCluster, NotMember, Undecided};
 use super::*;
 use crate::raft::types::MemberInfo;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use quorate_store::{Member, Store as _, StoreError};
 
 use super::MOVED;

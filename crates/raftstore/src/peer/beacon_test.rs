@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use futures::StreamExt as _;
 use quorate_pki::{CertificateAuthority, Gate, Profile};
 use tokio::net::TcpListener;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::*;
 
 fn master(version: u32, incarnation: Option<u64>) -> Credentials {

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use futures::stream;
 use prost::Message as _;
 use tokio::io::AsyncReadExt as _;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use futures::future::join_all;

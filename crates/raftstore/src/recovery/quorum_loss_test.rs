@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use quorate_store::{KeyRange, Store as _, StoreError, WatchRequest};
 use tokio_util::sync::CancellationToken;
 

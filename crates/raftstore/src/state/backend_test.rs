@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use quorate_store::{
     Command, CommandKind, Entry, LeaseGrantRequest, LeaseRevokeRequest, Op, PutRequest,
     StateMachine, TxnRequest,

@@ -1,6 +1,5 @@
 //! Tests that one faulty master does no more harm than a dead one, and that a cluster is
 //! bootstrapped only once.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Test harness and tests for three-member clusters in one process, over real sockets. Each member
 //! has its own runtime; dropping it closes the member's sockets as a process crash would.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::HashSet;
 use std::net::{SocketAddr, TcpListener};

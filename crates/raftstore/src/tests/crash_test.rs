@@ -2,7 +2,6 @@
 //!
 //! Each test re-executes the test binary as a child that writes until it is killed, then opens the
 //! data directory that the child left behind.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::HashSet;
 use std::net::TcpListener;

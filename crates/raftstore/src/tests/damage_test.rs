@@ -1,5 +1,4 @@
 //! Tests that a damaged disk loses no write, and that its repair does no harm.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Fault tests that need access to a member's internals.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Cluster tests of leases, membership changes and snapshots.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,5 +1,4 @@
 //! Tests of peer queries, which other members answer from memory.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,4 @@
 //! Cluster tests of changes of the voters.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

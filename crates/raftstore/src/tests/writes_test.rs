@@ -1,5 +1,4 @@
 //! Cluster tests of the write path: leadership transfer, overload and read-only transactions.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

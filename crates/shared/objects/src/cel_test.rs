@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use serde_json::{Value, json};
 
 use super::{check_rules, definition_warnings, unenforced_rules, validate_rules};

@@ -1,8 +1,6 @@
 //! Tests of the workload, policy and storage kinds: defaults, validation messages and table
 //! columns.
 
-#![allow(clippy::unwrap_used)]
-
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use http_body_util::Empty;
 use hyper::Request;
 use hyper::client::conn::http2;

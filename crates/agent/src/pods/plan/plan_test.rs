@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use jiff::{SignedDuration, ToSpan as _};
 use serde_json::json;
 

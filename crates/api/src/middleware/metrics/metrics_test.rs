@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use axum::http::{HeaderMap, HeaderValue};
 use http_body_util::{BodyExt as _, StreamBody};
 use quorate_objects::kinds;

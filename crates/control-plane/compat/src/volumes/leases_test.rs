@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_controllers::ControllerManager;
 use quorate_controllers::fake::{Cluster, bare_pod};
 use quorate_objects::storage::SELECTED_NODE;

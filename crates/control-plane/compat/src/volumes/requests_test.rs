@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_controllers::fake::Cluster;
 use quorate_controllers::operations::volumes::testing::{
     CLAIM, annotate, claim, has_annotation, is_clean, node_of_pod, record, start,

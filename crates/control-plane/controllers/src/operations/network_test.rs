@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::core::v1::{NodeAddress, NodeSystemInfo};
 use serde_json::{Value, json};
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorate_objects::Typed as _;

@@ -1,6 +1,5 @@
 //! Tests of the attach/detach controller. They reconcile step by step, and play the agents and the
 //! attacher themselves.
-#![allow(clippy::unwrap_used)]
 
 use quorate_objects::node::OUT_OF_SERVICE;
 use quorate_objects::{Kind, fencing, kinds, storage};

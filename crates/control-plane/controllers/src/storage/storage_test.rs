@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use quorate_objects::{kinds, storage, volume_access};
 use serde_json::{Value, json};
 

@@ -1,6 +1,5 @@
 //! Tests of evictions, ResourceQuotas, LimitRanges, PriorityClasses and ServiceAccounts, against an
 //! in-memory store.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 //! Tests of the admission chain, against an in-memory store and an in-process webhook server.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::Duration;

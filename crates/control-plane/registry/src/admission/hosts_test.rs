@@ -1,5 +1,4 @@
 //! Tests of host name ownership, against an in-memory store.
-#![allow(clippy::unwrap_used)]
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,4 @@
 //! Tests of the default IngressClass and of warnings, against an in-memory store.
-#![allow(clippy::unwrap_used)]
 
 use serde_json::{Value, json};
 

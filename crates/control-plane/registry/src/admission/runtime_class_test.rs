@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::node::v1::RuntimeClass;
 use quorate_objects::runtime_handler::{of_pod, requirement};
 use serde_json::{Value, json};

@@ -1,5 +1,4 @@
 //! Tests of PVC expansion and of storage warnings, against an in-memory store.
-#![allow(clippy::unwrap_used)]
 
 use quorate_objects::storage;
 use serde_json::json;

@@ -1,5 +1,4 @@
 //! Tests of what watchers see when the cache relists.
-#![allow(clippy::unwrap_used)]
 
 use serde_json::json;
 

@@ -1,5 +1,4 @@
 //! Tests of the cache's initial list and change history at startup.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use quorate_objects::Selector;
 use quorate_store::{CommandKind, CompactRequest, MemoryStore, Store as _, TxnRequest};

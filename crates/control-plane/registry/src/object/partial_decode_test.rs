@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::{FieldSelector, kinds};
 use serde_json::json;
 

@@ -1,6 +1,5 @@
 //! Robustness tests for patches: any patch yields an object or an error, and whatever is stored can
 //! be read back.
-#![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};
 

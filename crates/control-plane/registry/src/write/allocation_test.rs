@@ -1,5 +1,4 @@
 //! Tests of ClusterIP and NodePort allocation across Service updates.
-#![allow(clippy::unwrap_used)]
 
 use quorate_objects::kinds;
 use serde_json::{Value, json};

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::service_account::MOUNT_PATH;
 use quorate_objects::{FieldValidation, Typed as _, decode_complete, kinds};

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::kinds;
 use quorate_store::{Alarm, AlarmKind, MemoryStore, Store as _};
 use serde_json::json;

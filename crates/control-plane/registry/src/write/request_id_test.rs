@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::kinds;
 use quorate_store::{MemoryStore, SharedStore};
 use serde_json::{Value, json};

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use axum::http::header::SEC_WEBSOCKET_PROTOCOL;
 
 use super::*;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use jsonwebtoken::DecodingKey;
 use jsonwebtoken::jwk::JwkSet;
 use k8s_openapi::ByteString;

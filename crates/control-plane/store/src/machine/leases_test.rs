@@ -1,5 +1,4 @@
 //! Tests of leases and alarms through the state machine's public API.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use super::semantics_test::{Rig, numbered_puts};
 use crate::backend::Keyspace;

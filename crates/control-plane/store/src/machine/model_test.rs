@@ -1,6 +1,5 @@
 //! Property tests: random logs are checked against a reference model that keeps a full copy of all
 //! keys for every revision.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

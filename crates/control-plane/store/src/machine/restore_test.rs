@@ -1,5 +1,4 @@
 //! Tests of the restore command.
-#![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
 

@@ -1,5 +1,4 @@
 //! Tests of the state machine's semantics through its public API, one test per rule.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 //! Tests of cluster version gates, and of the limit on reads within a transaction.
-#![allow(clippy::unwrap_used)]
 
 use std::io::Write as _;
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_assignments::NodeRoute;
 
 use super::*;

@@ -1,5 +1,4 @@
 //! Ratcheted rules and defaults across kinds.
-#![allow(clippy::unwrap_used)]
 
 use serde_json::{Value, json};
 

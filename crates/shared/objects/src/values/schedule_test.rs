@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::*;
 
 fn next(text: &str, zone: Option<&str>, after: &str) -> String {

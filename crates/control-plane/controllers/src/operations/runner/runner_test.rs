@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use parking_lot::Mutex;
 use quorate_objects::Typed as _;
 use quorate_objects::own::operation::{BackUp, KIND, Phase, Work};

@@ -1,5 +1,4 @@
 //! Tests of the standards, and of admission against an in-memory store.
-#![allow(clippy::unwrap_used)]
 
 use quorate_objects::kinds;
 use serde_json::{Value, json};

@@ -1,5 +1,4 @@
 //! Tests of ValidatingAdmissionPolicies, against an in-memory store.
-#![allow(clippy::unwrap_used)]
 
 use futures::FutureExt as _;
 use k8s_openapi::api::authentication::v1::UserInfo;

@@ -1,5 +1,4 @@
 //! Tests of webhook calls through the registry, with a fake [`Remote`].
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::Duration;

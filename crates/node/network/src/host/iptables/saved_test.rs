@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use super::Position::{First, Last};
 use super::*;
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::own::operation::{KIND, Move, Operation, Work};
 use quorate_objects::{Typed as _, kinds};
 use serde_json::{Value, json};
