@@ -97,31 +97,26 @@ impl SessionTask {
             let _ = self.events.send(SessionEvent::Down { session }).await;
             match result {
                 Ok(()) => debug!(master = self.url, "session ended"),
-                Err(status) if status.code() == tonic::Code::AlreadyExists => {
-                    let message = status.message().to_owned();
-                    let _ = self.events.send(SessionEvent::Duplicate { message }).await;
-                }
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    self.report_incompatible(status.message(), &mut retry);
-                }
-                Err(status) if status.code() == tonic::Code::Aborted => {
-                    let message = status.message().to_owned();
-                    let _ = self.events.send(SessionEvent::Replaced { message }).await;
-                }
-                Err(status) if status.code() == tonic::Code::FailedPrecondition => {
-                    warn!(
-                        master = self.url,
-                        error = status.message(),
-                        "master rejected the session"
-                    );
-                    let message = status.message().to_owned();
-                    let _ = self.events.send(SessionEvent::Refused { message }).await;
-                }
-                Err(status) => self.report_failure(&status, &mut retry),
+                Err(status) => self.handle_error(&status, &mut retry).await,
             }
             let jitter = rand::rng().random_range(0.7..1.3);
             tokio::time::sleep(retry.backoff.next_delay().mul_f64(jitter)).await;
         }
+    }
+
+    async fn handle_error(&self, status: &tonic::Status, retry: &mut Retry) {
+        let message = status.message().to_owned();
+        let event = match status.code() {
+            tonic::Code::AlreadyExists => SessionEvent::Duplicate { message },
+            tonic::Code::Aborted => SessionEvent::Replaced { message },
+            tonic::Code::FailedPrecondition => {
+                warn!(master = self.url, error = message, "master rejected the session");
+                SessionEvent::Refused { message }
+            }
+            tonic::Code::Unimplemented => return self.report_incompatible(&message, retry),
+            _ => return self.report_failure(status, retry),
+        };
+        let _ = self.events.send(event).await;
     }
 
     /// Rate-limits logs of a persistent problem to one per interval and process.
@@ -231,16 +226,9 @@ impl SessionTask {
         retry.backoff.reset();
         retry.reported = false;
         let interval = u64::from(welcome.heartbeat_interval_ms.clamp(50, 60_000));
-        let url = self.url.clone();
+        let (url, sender) = (self.url.clone(), control.clone());
         let (reconnect, ended) = oneshot::channel();
-        let up = SessionEvent::Up {
-            session,
-            url,
-            welcome,
-            control: control.clone(),
-            channel,
-            reconnect,
-        };
+        let up = SessionEvent::Up { session, url, welcome, control: sender, channel, reconnect };
         if self.events.send(up).await.is_err() {
             return Ok(());
         }

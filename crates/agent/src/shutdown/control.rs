@@ -3,6 +3,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
+use std::io::ErrorKind::{ConnectionRefused, NotFound};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -78,11 +79,8 @@ pub async fn request_shutdown(
     };
     let line = match exchange.await {
         Ok(line) => line,
+        Err(error) if matches!(error.kind(), ConnectionRefused | NotFound) => return Ok(None),
         Err(error) => {
-            use io::ErrorKind::{ConnectionRefused, NotFound};
-            if matches!(error.kind(), ConnectionRefused | NotFound) {
-                return Ok(None);
-            }
             let message = format!("failed to reach the agent through {SOCKET}: {error}");
             return Err(AgentError::DataDir { path: data_dir.to_owned(), message });
         }

@@ -189,10 +189,8 @@ impl Writer<'_> {
             let name = format!("container_network_{direction}_{suffix}_total");
             let samples = self.subjects.iter().flat_map(|subject| {
                 subject.network.iter().map(move |interface| {
-                    subject.sample(
-                        &[("interface", interface.name.as_str())],
-                        value(traffic(interface)),
-                    )
+                    let labels = [("interface", interface.name.as_str())];
+                    subject.sample(&labels, value(traffic(interface)))
                 })
             });
             self.scrape.family(&name, Counter, &format!("{what} on {direction}."), samples);

@@ -78,11 +78,8 @@ pub fn start<E: Send + 'static>(
 ) -> Arc<Stats> {
     let real = context.runtime.runs_processes();
     let interval = if real { REPORT_INTERVAL } else { HOLLOW_REPORT_INTERVAL };
-    let stats = Arc::new(Stats {
-        context,
-        meter: Mutex::default(),
-        measuring: tokio::sync::Mutex::new(()),
-    });
+    let (meter, measuring) = (Mutex::default(), tokio::sync::Mutex::new(()));
+    let stats = Arc::new(Stats { context, meter, measuring });
     let reporter = Arc::clone(&stats);
     let work = async move {
         // Jitter, so that nodes that start together do not report together.
@@ -133,13 +130,9 @@ impl Stats {
     }
 
     async fn report(&self) -> Option<v1::UsageReport> {
-        match snapshot::take(&self.context, Detail::CpuAndMemory).await {
-            Ok(snapshot) => self.meter.lock().report(&snapshot, Instant::now()),
-            Err(error) => {
-                debug!(%error, "failed to collect resource usage");
-                None
-            }
-        }
+        let taken = snapshot::take(&self.context, Detail::CpuAndMemory).await;
+        let taken = taken.inspect_err(|error| debug!(%error, "failed to collect resource usage"));
+        self.meter.lock().report(&taken.ok()?, Instant::now())
     }
 }
 

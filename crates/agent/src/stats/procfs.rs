@@ -35,11 +35,9 @@ pub fn interfaces(net_dev: &str) -> Vec<Interface> {
         }
         let counters: Vec<u64> =
             counters.split_whitespace().map_while(|number| number.parse().ok()).collect();
-        let traffic = |first: usize| match *counters.get(first..)? {
-            [bytes, packets, errors, dropped, ..] => {
-                Some(Traffic { bytes, packets, errors, dropped })
-            }
-            _ => None,
+        let traffic = |first: usize| {
+            let &[bytes, packets, errors, dropped] = counters.get(first..)?.first_chunk::<4>()?;
+            Some(Traffic { bytes, packets, errors, dropped })
         };
         Some(Interface { name: name.to_owned(), received: traffic(0)?, transmitted: traffic(8)? })
     };

@@ -55,6 +55,7 @@ pub struct Disk {
     pub usage: Filesystem,
 }
 
+#[derive(Default)]
 pub struct PodStats {
     pub pod: PodRef,
     pub sandbox: Option<ContainerInfo>,
@@ -148,14 +149,8 @@ pub fn of_records(records: Vec<ContainerInfo>) -> Snapshot {
     let states = records.iter().map(|record| record.state).collect();
     let mut pods: BTreeMap<PodRef, PodStats> = BTreeMap::new();
     for record in records.into_iter().filter(|record| record.is_running()) {
-        let pod = pods.entry(record.pod.clone()).or_insert_with(|| PodStats {
-            pod: record.pod.clone(),
-            sandbox: None,
-            containers: Vec::new(),
-            cgroup: None,
-            network: Vec::new(),
-            storage: None,
-        });
+        let new = || PodStats { pod: record.pod.clone(), ..PodStats::default() };
+        let pod = pods.entry(record.pod.clone()).or_insert_with(new);
         if record.role == Role::Sandbox {
             pod.sandbox = Some(record);
         } else {
