@@ -22,7 +22,7 @@ fn only_a_working_leader_counts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fail_fast_refuses_writes_only_without_a_leader() {
-    let (mut cluster, leader, follower) = Cluster::elected(|_| {}).await;
+    let (mut cluster, _, follower) = Cluster::elected(|_| {}).await;
     cluster.store(follower).set_fail_fast(true);
     until("a write passes", async || cluster.store(follower).lease_grant(0, 60).await.ok()).await;
     for other in (0..3).filter(|i| *i != follower) {

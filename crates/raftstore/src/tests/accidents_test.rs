@@ -87,7 +87,7 @@ async fn bootstrapped_sole_master_refuses_empty_directory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_catches_up_after_disk_rollback() {
-    let (mut cluster, leader, follower) = Cluster::elected(|_| {}).await;
+    let (mut cluster, _, follower) = Cluster::elected(|_| {}).await;
     let (dir, backup) = (cluster.data_dir(follower), cluster.dir.path().join("backup"));
     write(&cluster, follower, "before").await;
     stop(&mut cluster, follower).await;

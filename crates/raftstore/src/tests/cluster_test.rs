@@ -295,7 +295,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_serves_writes_reads_and_watches() {
-    let (cluster, leader, watching) = Cluster::elected(|_| {}).await;
+    let (cluster, _, watching) = Cluster::elected(|_| {}).await;
     let request = WatchRequest { range: KeyRange::prefix("k"), ..WatchRequest::default() };
     let mut watcher = cluster.store(watching).watch(request).unwrap();
     for i in 0..3 {

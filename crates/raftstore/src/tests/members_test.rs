@@ -319,7 +319,7 @@ async fn member_clears_stale_nospace_alarm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_clears_alarm_of_removed_member() {
-    let (mut cluster, leader, gone) = Cluster::elected(|_| {}).await;
+    let (mut cluster, _, gone) = Cluster::elected(|_| {}).await;
     let member = cluster.store(gone).id();
     cluster.kill(gone);
     let (leader, _) = cluster.leader().await;

@@ -1,5 +1,3 @@
-use serde_json::Value;
-
 use super::super::Selection;
 use super::super::testing::{Cluster, assert_warns, changed, object, objects, owned, with_spec};
 use super::*;
