@@ -68,7 +68,7 @@ fn runtime_or_network_failure_taints_node() {
     let broken = with(RUNTIME_READY, "False");
     assert_eq!(condition(&broken, NodeHealth::RuntimeDown).unwrap().status, "False");
     assert_eq!(
-        effects(taints(&broken, NodeHealth::RuntimeDown)),
+        effects(taints(&broken, NodeHealth::RuntimeDown)).unwrap(),
         [format!("{NOT_READY}:NoSchedule"), format!("{NOT_READY}:NoExecute")]
     );
     let mut cut = with(NETWORK_UNAVAILABLE, "True");

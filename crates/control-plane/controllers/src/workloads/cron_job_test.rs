@@ -1,3 +1,4 @@
+use quorate_objects::Typed as _;
 use serde_json::json;
 
 use super::*;

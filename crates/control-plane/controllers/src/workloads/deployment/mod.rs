@@ -177,7 +177,7 @@ impl Controller for Deployments {
         // The Recreate strategy waits until the last old pod is deleted.
         let gone = event.kind == quorate_registry::EventKind::Deleted && *object.kind == kinds::POD;
         let set = controller_key(&kinds::REPLICA_SET, &object.meta).filter(|_| gone);
-        let set = set.and_then(|key| self.context.find::<ReplicaSet>(key));
+        let set = set.and_then(|key| self.context.find::<ReplicaSet>(&key));
         set.and_then(|set| controller_key(&kinds::DEPLOYMENT, &set.metadata)).into_iter().collect()
     }
 
