@@ -5,7 +5,6 @@ use quorate_assignments::{Assignments, SharedAssignments};
 use quorate_metrics::{Collect as _, Scrape};
 use quorate_network::bridge::NetworkState;
 use quorate_network::ipam::IpAllocator;
-use quorate_proto::v1;
 use quorate_resources::{Amounts, NodeResources, PodCgroups};
 use quorate_runtime::{ContainerInfo, HostInfo, Role, RunState};
 use serde_json::{Value, json};
@@ -114,7 +113,7 @@ impl Fixture {
     }
 
     fn assign(&mut self, object: &Pod) {
-        self.assign(&object);
+        self.manager.assign(&[Arc::new(object.clone())]);
     }
 }
 

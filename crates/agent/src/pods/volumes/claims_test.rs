@@ -82,7 +82,7 @@ fn nfs_pv_becomes_per_pod_docker_volume() {
         claim: "default/c".into(),
         options: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         pod_uid: Some("u".into()),
-        adopted: false,
+        ..Default::default()
     };
     assert_eq!(look(&[claim(Some("v")), nfs("s")]).unwrap(), Source::DockerVolume(spec));
     let (_, message) = look(&[claim(Some("v")), nfs("s,bind")]).unwrap_err();

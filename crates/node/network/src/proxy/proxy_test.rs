@@ -171,7 +171,7 @@ async fn idle_listeners_hold_no_permits() {
     let (one, two) = (server("one").await, server("two").await);
     let (first, second) = (dead(), dead());
     let table = Table::from([(first, frontend(&[one])), (second, frontend(&[two]))]);
-    let fixture = start_with(table, ConnectionLimiter::new(1));
+    let _fixture = start_with(table, ConnectionLimiter::new(1));
     until_open(first).await;
     until_open(second).await;
     for _ in 0..3 {

@@ -1,7 +1,5 @@
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use quorate_assignments::SharedLookup;
 use quorate_objects::csi::attachment_name;
-use quorate_proto::v1;
 use serde_json::{Value, json};
 
 use super::*;
