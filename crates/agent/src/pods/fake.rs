@@ -17,7 +17,7 @@ use quorate_proto::v1;
 use quorate_runtime::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
     LogQuery, Output, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError,
-    RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
+    RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 use serde_json::{Value, json};
 
@@ -225,6 +225,30 @@ impl Runtime for Fake {
 
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         self.check().map(|()| PathBuf::from("/volumes").join(&spec.name))
+    }
+
+    async fn ensure_network(&self, _cidr: &str) -> Result<(), RuntimeError> {
+        self.check()
+    }
+
+    async fn remove_image(&self, _name: &str) -> Result<(), RuntimeError> {
+        self.check()
+    }
+
+    async fn remove_pod_volumes(&self, _pod_uid: &str) -> Result<(), RuntimeError> {
+        self.check()
+    }
+
+    async fn remove_volume(&self, _name: &str) -> Result<(), RuntimeError> {
+        self.check()
+    }
+
+    async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
+        self.check().map(|()| 0)
+    }
+
+    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        self.check().map(|()| Vec::new())
     }
 
     async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {

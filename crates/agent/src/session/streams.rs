@@ -246,7 +246,15 @@ async fn dispatch(
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
-        _ => Err(unknown_kind()),
+        Some(
+            Kind::NodeRead(_)
+            | Kind::ImageStore(_)
+            | Kind::VolumeBackup(_)
+            | Kind::Fault(_)
+            | Kind::Restart(_)
+            | Kind::LogArchive(_),
+        )
+        | None => Err(unknown_kind()),
     }
 }
 

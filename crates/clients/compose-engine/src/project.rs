@@ -54,11 +54,22 @@ impl ProjectArgs {
 
     /// Adds the flags that follow the subcommand.
     pub fn and(mut self, later: Self) -> Self {
-        self.file.extend(later.file);
-        self.project_name = later.project_name.or(self.project_name);
-        self.profile.extend(later.profile);
-        self.env_file.extend(later.env_file);
-        self.project_directory = later.project_directory.or(self.project_directory);
+        let Self {
+            file,
+            project_name,
+            profile,
+            env_file,
+            project_directory,
+            contents,
+            counterparts,
+        } = later;
+        self.file.extend(file);
+        self.project_name = project_name.or(self.project_name);
+        self.profile.extend(profile);
+        self.env_file.extend(env_file);
+        self.project_directory = project_directory.or(self.project_directory);
+        self.contents.extend(contents);
+        self.counterparts.extend(counterparts);
         self
     }
 
