@@ -20,4 +20,5 @@ pub const HOOKS: CompatHooks = CompatHooks {
         })
     },
     adapters: |context| [cluster::adapters(context), volumes::adapters(context)].concat(),
+    confirm_switch: |context, claim| Box::pin(volumes::confirm_switch(context, claim)),
 };

@@ -13,7 +13,7 @@ pub(crate) async fn migrate(context: &Context) -> Result<(), ControllerError> {
     for claim in context.list::<Claim>(None) {
         match Box::pin(convert(context, &claim)).await {
             // The adapter tries again.
-            Err(ControllerError::Other(error)) => {
+            Err(ControllerError::Other(error) | ControllerError::NotFound(error)) => {
                 let (namespace, name) = (&claim.metadata.namespace, &claim.metadata.name);
                 tracing::warn!(
                     namespace,

@@ -10,6 +10,7 @@ use quorate_controllers::framework::{Context, Controller};
 
 pub(crate) use self::migration::migrate;
 pub use self::migration::reset_record_copy;
+pub(crate) use self::requests::confirm_switch;
 
 pub(crate) fn adapters(context: &Arc<Context>) -> Vec<Arc<dyn Controller>> {
     vec![

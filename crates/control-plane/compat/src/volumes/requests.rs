@@ -17,7 +17,7 @@ use quorate_controllers::operations::volumes::{
 };
 use quorate_objects::own::operation::{self, BackUp, Operation, Phase, Type, Work};
 use quorate_objects::volume_backup::{
-    BACKUP_REQUEST, BackupRequest, Record, Restore, clear_restore,
+    BACKUP_REQUEST, BackupRequest, Record, Restore, Stage, clear_restore,
 };
 use quorate_objects::{Errors, Typed as _, kinds, time};
 use quorate_registry::ObjectEvent;
@@ -59,6 +59,28 @@ pub(super) fn defect(operation: &Operation) -> Option<String> {
     let mut errors = Errors::default();
     operation.validate(&mut errors);
     Some(format!("invalid request: {}", errors.0.first()?).chars().take(MAX_ERROR_CHARS).collect())
+}
+
+/// Whether a request went before the PVC showed its restore as `Swapping`. Its client then reports that
+/// it has cancelled the restore, even if the operation is committed.
+fn is_withdrawn(claim: &Claim, record: &Record) -> bool {
+    let swapping = |record: &Record| record.job.clone().filter(|job| job.stage == Stage::Swapping);
+    let asked = Restore::of(claim).ok().flatten().map(|request| request.id);
+    swapping(record).is_some_and(|job| job.request.is_some() && job.request != asked)
+        && swapping(&Record::copy_in(claim)).is_none()
+}
+
+/// Shows the stage `Swapping` in the PVC, in a write that conflicts with a withdrawal.
+pub(crate) async fn confirm_switch(
+    context: &Context,
+    claim: &Claim,
+) -> Result<bool, ControllerError> {
+    let (record, mut shown) = (StoredRecord::of(context, claim)?.record, claim.clone());
+    if is_withdrawn(claim, &record) {
+        return Ok(false);
+    }
+    record.store(&mut shown);
+    Box::pin(context.update(&shown)).await.map(|_| true)
 }
 
 /// One reconciliation: a PVC and its record as they are to be written, and its unfinished operations.
@@ -218,7 +240,7 @@ impl Controller for Requests {
             Err(why) => draft.record.restore_error = Some(why.clone()),
         }
         let (mut changed, restore) = (draft.claim, restore.ok().flatten());
-        if copy != stored.record {
+        if copy != stored.record && !is_withdrawn(&claim, &stored.record) {
             stored.record.store(&mut changed);
         }
         self.cancel_withdrawn(restore.as_ref(), &operations).await?;

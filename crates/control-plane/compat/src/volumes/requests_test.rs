@@ -126,6 +126,24 @@ async fn a_restore_displaces_a_backup_and_can_be_withdrawn() {
     cluster.until("the staging PVC is gone", is_clean).await;
 }
 
+#[test]
+fn a_request_can_be_withdrawn_until_the_claim_shows_the_swap() {
+    let at = |stage| {
+        let job =
+            json!({"id": 1, "started": "2026-01-01T00:00:00Z", "stage": stage, "request": "1"});
+        json!({"uid": "u", "job": job})
+    };
+    let record = serde_json::from_value(at("Swapping")).unwrap();
+    for (shown, id, expected) in
+        [("Restoring", 1, false), ("Restoring", 2, true), ("Swapping", 2, false)]
+    {
+        let annotations =
+            json!({STATUS: at(shown).to_string(), RESTORE: format!(r#"{{"id": "{id}"}}"#)});
+        let claim = json!({"metadata": {"uid": "u", "annotations": annotations}});
+        assert_eq!(is_withdrawn(&serde_json::from_value(claim).unwrap(), &record), expected);
+    }
+}
+
 #[tokio::test]
 async fn a_failed_recovery_keeps_its_hold() {
     let (cluster, _leader, agents) = start(options()).await;

@@ -147,8 +147,9 @@ impl ControllerManager {
             let mut tasks = Tasks::default();
             let mut controllers = controllers(&registry, term, &options);
             let context = Arc::new(Context::new(registry.clone(), term, "operation-controller"));
+            let confirm = options.compat.map(|hooks| hooks.confirm_switch);
             let (runner, companions) =
-                operations::build(&context, &options.operations, &options.scheduler);
+                operations::build(&context, &options.operations, &options.scheduler, confirm);
             controllers.extend(companions.map(|one| (one, Arc::clone(&context))));
             tasks.spawn("operation runner".to_owned(), runner.run(inner.clone()));
             start_controllers(&mut tasks, &registry, controllers, &options, &inner);

@@ -14,7 +14,7 @@ use crate::framework::metrics::ControllerMetrics;
 use crate::framework::{Context, Controller, ControllerError};
 use crate::load_balancer::api_address::ApiAddressHealth;
 use crate::nodes::forecast::ForecastOptions;
-use crate::operations::OperationOptions;
+use crate::operations::{ConfirmSwitch, OperationOptions};
 use crate::rebalance::RebalanceOptions;
 
 /// The entry points of the crate `compat`, which builds on this one.
@@ -24,6 +24,7 @@ pub struct CompatHooks {
     pub migrate: fn(&Context) -> BoxFuture<'_, Result<(), ControllerError>>,
     /// Builds controllers that run among the others.
     pub adapters: fn(&Arc<Context>) -> Controllers,
+    pub confirm_switch: ConfirmSwitch,
 }
 
 type Controllers = Vec<Arc<dyn Controller>>;

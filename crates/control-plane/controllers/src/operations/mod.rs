@@ -16,6 +16,7 @@ pub use self::releases::deploy_steps;
 use self::runner::Runner;
 pub use self::runner::{OperationOptions, Run, Step, StepError, StepResult, cancel};
 pub use self::upgrade::{Machines, upgrade_steps};
+pub use self::volumes::restore::ConfirmSwitch;
 use crate::framework::context::Context;
 use crate::framework::controller::Controller;
 
@@ -24,11 +25,12 @@ pub(crate) fn build(
     context: &Arc<Context>,
     options: &OperationOptions,
     scheduler: &SchedulerOptions,
+    confirm_switch: Option<ConfirmSwitch>,
 ) -> (Runner, [Arc<dyn Controller>; 4]) {
     let mut options = options.clone();
     options.procedures.extend([
         (Type::BackUpVolume, volumes::backup::steps()),
-        (Type::RestoreVolume, volumes::restore::steps()),
+        (Type::RestoreVolume, volumes::restore::steps(confirm_switch)),
         (Type::MoveVolumes, volumes::relocate::steps(scheduler.clone())),
         (Type::UndoRestore, volumes::undo::steps()),
         (Type::CheckBackups, volumes::repository::check_steps()),

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use quorate_objects::own::operation::{Restore, Work};
 use quorate_objects::volume_access::{self, Swap};
@@ -18,15 +19,19 @@ use super::{
     Claim, StoredRecord, TaskInputs, check_node, destination, holder, is_block, name_of,
     namespace_of, node_of, only_claim, record, run_task, source_of, volume_of,
 };
-use crate::framework::context::Context;
+use crate::framework::{Context, ControllerError};
 use crate::operations::runner::{Run, Step, StepError, StepResult};
 use crate::storage::swap_all;
 
-pub(crate) fn steps() -> Vec<Step> {
+/// Returns false if the restore serves a request that was withdrawn. Afterwards it no longer can be.
+pub type ConfirmSwitch =
+    for<'a> fn(&'a Context, &'a Claim) -> BoxFuture<'a, Result<bool, ControllerError>>;
+
+pub(crate) fn steps(confirm: Option<ConfirmSwitch>) -> Vec<Step> {
     vec![
         Step::new("Prepare", prepare).undo(end),
         Step::new("Fill", fill).undo(holder::remove),
-        Step::new("Switch", switch).commits().undo(release),
+        Step::new("Switch", move |run| switch(run, confirm)).commits().undo(release),
         Step::new("Record", finish),
         Step::new("CleanUp", holder::remove),
     ]
@@ -215,10 +220,16 @@ async fn mark_restored(run: &Run, id: &str) -> StepResult {
 }
 
 /// Holds back the PVC's pods, binds it to the restored volume, and replaces its pods.
-async fn switch(run: Run) -> StepResult {
+async fn switch(run: Run, confirm: Option<ConfirmSwitch>) -> StepResult {
     let (context, claim) = (run.context(), only_claim(&run)?);
     let job = record::job(&run, Stage::Swapping, spec(&run)?.request.clone());
     record::change(&run, |record, _| record.job = job).await?;
+    context.caught_up().await?;
+    if let Some(confirm) = confirm
+        && !confirm(context, &*only_claim(&run)?).await?
+    {
+        return Err(StepError::Aborted("the request was withdrawn".to_owned()));
+    }
     holder::hold(&run, &claim).await?;
     let from = storage::volume_of(&claim).unwrap_or_default().to_owned();
     let swap = Swap { claim: name_of(&claim).to_owned(), from, staging: holder::object_name(&run) };

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Namespace;
 use quorate_objects::own::operation::{BackUp, Operation, Type, Work};
 use quorate_objects::own::volume_backup::{self, VolumeBackup};
-use quorate_objects::volume_access::{HOLD, hold_of};
-use quorate_objects::volume_backup::{Policy, Record, SECRET};
+use quorate_objects::volume_access::{HOLD, hold_of, operation_of};
+use quorate_objects::volume_backup::{Policy, RESTORE_OPERATION, Record, SECRET};
 use quorate_objects::{kinds, time, volume_identity};
 use quorate_registry::ObjectEvent;
 
@@ -117,7 +117,7 @@ impl Controller for Schedules {
             return self.forget_if_empty(key).await;
         };
         // Both are read before the operations, so neither can be the work of one that has just begun.
-        let (mut stored, leftovers) =
+        let (mut stored, mut leftovers) =
             (StoredRecord::of(context, &claim)?, holder::temporary(context, &claim));
         let operations = operations_on(context, &claim);
         if !operations.is_empty() {
@@ -127,6 +127,10 @@ impl Controller for Schedules {
             // One has just ended. The record's event brings the next reconciliation.
             return Ok(Requeue::Done);
         }
+        // Without a VolumeBackup, a restore's objects may belong to a job that is yet to be migrated.
+        leftovers.retain(|one| {
+            stored.exists() || operation_of(one.meta.labels.as_ref()) != Some(RESTORE_OPERATION)
+        });
         holder::delete(context, leftovers, false).await?;
         // A terminating PVC can still be backed up, but a terminating namespace takes no operation.
         if context.is_terminating(&key.namespace) {

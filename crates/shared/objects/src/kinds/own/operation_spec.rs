@@ -347,6 +347,9 @@ impl StoredSpec {
             }
         }
         errors.at_most("spec.remove", self.remove.as_ref().map_or(0, Vec::len), MAX_REMOVED);
+        if type_ == Type::Deploy && self.project.is_none() {
+            errors.required("spec.project", "name the project");
+        }
         if is_move && self.node.is_none() {
             errors.required("spec.node", "name the target");
         }

@@ -15,6 +15,7 @@ fn errors_name_the_field() {
         (json!({"type": "BackUpVolume", "claims": ["a", "b"]}), "spec.claims"),
         (json!({"type": "BackUpVolume", "claims": ["a"], "dryRun": true}), "spec.dryRun"),
         (json!({"type": "RestoreVolume", "claims": ["a"], "from": "../b"}), "spec.from"),
+        (json!({"type": "Deploy"}), "spec.project"),
         (json!({"type": "MoveVolumes", "claims": ["a"]}), "spec.node"),
         (json!({"type": "MoveVolumes", "claims": ["a", "a"], "node": "n"}), "spec.claims[1]"),
     ] {
