@@ -13,7 +13,6 @@ use quorate_pki::{CertificateAuthority, Profile, Tls};
 
 use crate::files::{cannot, create_dir};
 use crate::local::spec::ClusterSpec;
-use crate::machine::certificate_error;
 
 /// The CA's certificate and key files.
 const CA_FILES: [&str; 2] = ["ca.crt", "ca.key"];
@@ -144,16 +143,17 @@ fn copy(dir: &Path, machine: &str, file: &str, mode: u32) -> Result<()> {
 
 /// Makes these certificates, and the authority if there is none.
 fn create(dir: &Path, certificates: &[NamedProfile]) -> Result<()> {
+    let refused = |error| CliError::local(format!("cannot create certificates: {error}"));
     let authority = match CertificateAuthority::load(dir)? {
         Some(authority) => authority,
         None => {
-            let new = CertificateAuthority::new().map_err(certificate_error)?;
+            let new = CertificateAuthority::new().map_err(refused)?;
             write_ca(dir, &new)?;
             new
         }
     };
     for (file, profile) in certificates {
-        write(dir, file, &authority.issue(profile).map_err(certificate_error)?)?;
+        write(dir, file, &authority.issue(profile).map_err(refused)?)?;
     }
     Ok(())
 }
