@@ -41,7 +41,7 @@ pub fn is_needed(status: &StoreStatus) -> bool {
 /// Returns once this master's store is at [`SERVING_VERSION`]. Until then it migrates the cluster
 /// whenever it leads. Each leader makes its own backup, so a leader may die at any point.
 pub async fn migrate(store: SharedStore, backup: BackupOptions) {
-    let (mut leadership, mut logged) = (store.leadership(), None);
+    let (mut leadership, mut has_logged) = (store.leadership(), false);
     loop {
         let status = store.status();
         if status.cluster_version >= SERVING_VERSION {
@@ -56,24 +56,15 @@ pub async fn migrate(store: SharedStore, backup: BackupOptions) {
                 tracing::debug!(%error, "failed to leave the migration to another master");
             }
             sleep(RETRY_DELAY).await;
-        } else if is_needed(&status) {
-            let leader = status.leadership.leader.map(|leader| leader.name);
-            if logged.as_ref() != Some(&leader) {
-                log_wait(leader.as_deref());
-                logged = Some(leader);
-            }
+        } else if is_needed(&status) && !has_logged {
+            has_logged = true;
+            // It names no leader, because a master without a quorum still shows its last one.
+            tracing::warn!(
+                "waiting for a quorum to migrate the cluster; the API is down until a majority of \
+                 the masters runs this release, and their leader has made a backup"
+            );
         }
         drop(timeout(POLL_INTERVAL, leadership.changed()).await);
-    }
-}
-
-fn log_wait(leader: Option<&str>) {
-    match leader {
-        Some(leader) => tracing::info!(leader, "waiting for the leader to migrate the cluster"),
-        None => tracing::warn!(
-            "waiting for a quorum to migrate the cluster; the API is down until a majority of the \
-             masters runs this release"
-        ),
     }
 }
 
