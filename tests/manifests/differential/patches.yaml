@@ -1,4 +1,4 @@
-# Patches of stored objects of the corpus. A body that is a string is sent as it is.
+# Patches of stored objects of the corpus, or of fixtures. A body that is a string is sent as it is.
 - object: ConfigMap/settings
   type: json
   bodies:
@@ -66,6 +66,27 @@
     - {spec: {selector: {matchLabels: {app: other}}, template: {metadata: {labels: {app: other}}}}}
     - {spec: {replicas: null}}
     - []
+# The stored lists are a, b, c. Each comment is the resulting order.
+- object: Deployment/lists
+  type: strategic
+  bodies:
+    - {spec: {template: {spec: {containers: [{name: x, image: x}]}}}} # x a b c
+    - {spec: {template: {spec: {containers: [{name: b}, {name: x, image: x}]}}}} # a b x c
+    - {spec: {template: {spec: {containers: [{name: x, image: x}, {name: b}]}}}} # x a b c
+    - {spec: {template: {spec: {containers: [{name: c}, {name: a}]}}}} # b c a
+    - {spec: {template: {spec: {containers: [{name: b, $patch: delete}, {name: x, image: x}]}}}} # x a c
+    - {spec: {template: {spec: {containers: [{name: x, image: x}, {$patch: replace}, {name: a, image: a}, {name: b, $patch: delete}]}}}} # x a
+    - {spec: {template: {spec: {$setElementOrder/containers: [{name: c}, {name: a}]}}}} # b c a
+    - {spec: {template: {spec: {$setElementOrder/containers: [{name: x}, {name: b}, {name: a}], containers: [{name: x, image: x}]}}}} # x b a c
+    - {spec: {template: {spec: {$setElementOrder/containers: [{name: a}, {name: x}], containers: [{name: x, image: x}]}}}} # a x b c
+    - {spec: {template: {spec: {$setElementOrder/containers: [{name: a}, {name: x}], containers: [{name: x, image: x}, {name: c, $patch: delete}]}}}} # a b x
+    - {spec: {template: {spec: {containers: [{name: b, $retainKeys: [name, image], image: x}]}}}} # a b c
+    - {metadata: {finalizers: [example.com/x]}} # x a b c
+    - {metadata: {finalizers: [example.com/c, example.com/x, example.com/a]}} # b c x a
+    - {metadata: {$deleteFromPrimitiveList/finalizers: [example.com/b]}} # a c
+    - {metadata: {$deleteFromPrimitiveList/finalizers: [example.com/b], finalizers: [example.com/x]}} # x a c
+    - {metadata: {$setElementOrder/finalizers: [example.com/c, example.com/a]}} # b c a
+    - {metadata: {$setElementOrder/finalizers: [example.com/a, example.com/x], $deleteFromPrimitiveList/finalizers: [example.com/c], finalizers: [example.com/x]}} # a x b
 - object: ConfigMap/settings
   type: strategic
   bodies:

@@ -91,10 +91,6 @@
   differences: ['result: Pod create *: "+1" vs "1"']
 - documented: '`deprecated.daemonset.template.generation`'
   differences: ['result: DaemonSet * .metadata.annotations.deprecated.daemonset.template.generation: * vs null']
-- documented: A strategic merge patch without `$setElementOrder` appends new list entries
-  differences:
-    - 'result: ConfigMap update-by-strategic-patch .metadata.finalizers[]: "* vs "*'
-    - 'result: Deployment update-by-strategic-patch .spec.template.spec.containers[].*'
 - documented: CRDs have their cleanup finalizer from creation
   differences: ['result: CustomResourceDefinition * .metadata.finalizers[]: null vs "customresourcecleanup.*']
 - documented: A new Node has no `not-ready` taint

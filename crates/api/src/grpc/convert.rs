@@ -126,7 +126,7 @@ pub(super) fn patch_kind(wanted: v1::patch_request::Type) -> Result<PatchKind, S
     match wanted {
         v1::patch_request::Type::Json => Ok(PatchKind::Json),
         v1::patch_request::Type::Merge => Ok(PatchKind::Merge),
-        v1::patch_request::Type::Strategic => Ok(PatchKind::Strategic),
+        v1::patch_request::Type::Strategic => Ok(PatchKind::StrategicInPlace),
         v1::patch_request::Type::Unspecified => Err(bad_request("patch type is required")),
     }
 }

@@ -267,6 +267,9 @@ pub enum PatchKind {
     Json,
     /// Kubernetes strategic merge patch.
     Strategic,
+    /// The strategic merge patch of the gRPC API. Unless it has `$setElementOrder`, list items keep
+    /// their places and new ones are appended.
+    StrategicInPlace,
 }
 
 /// Which part of an object is written.

@@ -72,12 +72,15 @@ pub fn apply_patch(
                 RegistryError::from(Invalid::new(key.kind, &key.name, vec![error]))
             })?;
         }
-        PatchKind::Merge | PatchKind::Strategic if !body.is_object() => {
+        PatchKind::Merge | PatchKind::Strategic | PatchKind::StrategicInPlace
+            if !body.is_object() =>
+        {
             return Err(bad("a merge patch must be an object".into()));
         }
         PatchKind::Merge => json_patch::merge(&mut value, body),
-        PatchKind::Strategic => {
-            strategic::merge(&mut value, body).map_err(bad)?;
+        PatchKind::Strategic | PatchKind::StrategicInPlace => {
+            let keep_order = patch_kind == PatchKind::StrategicInPlace;
+            strategic::merge(&mut value, body, keep_order).map_err(bad)?;
         }
     }
     // Callers rely on the result being an object with metadata.

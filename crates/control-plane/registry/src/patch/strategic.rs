@@ -31,13 +31,21 @@ fn rule(parent: &str, field: &str) -> ListRule {
     }
 }
 
-/// Merges `patch` into `target`.
+/// The state of one merge.
+struct Merge {
+    /// See [`MAX_REPEATS`].
+    repeats: usize,
+    keep_order: bool,
+}
+
+/// Merges `patch` into `target`. With `keep_order`, only `$setElementOrder` moves list items, and
+/// new ones are appended.
 ///
 /// # Errors
 /// If the patch is malformed.
-pub(crate) fn merge(target: &mut Value, patch: &Value) -> Result<(), String> {
+pub(crate) fn merge(target: &mut Value, patch: &Value, keep_order: bool) -> Result<(), String> {
     let patch = patch.as_object().ok_or("a strategic merge patch must be an object")?;
-    merge_object(target, patch, "", &mut 0)
+    merge_object(target, patch, "", &mut Merge { repeats: 0, keep_order })
 }
 
 fn directive(patch: &Map<String, Value>) -> Result<&str, String> {
@@ -62,7 +70,7 @@ fn merge_object(
     target: &mut Value,
     patch: &Map<String, Value>,
     name: &str,
-    repeats: &mut usize,
+    state: &mut Merge,
 ) -> Result<(), String> {
     match directive(patch)? {
         "replace" => {
@@ -92,6 +100,9 @@ fn merge_object(
             }
         }
     }
+    // Under `$setElementOrder`, Kubernetes ranks new items that fill the places of deleted ones as
+    // stored, so the length before the merge counts.
+    let mut lengths = HashMap::new();
     for (key, value) in patch.iter().filter(|(key, _)| !key.starts_with('$')) {
         match value {
             Value::Null => {
@@ -101,11 +112,17 @@ fn merge_object(
                 map.remove(key);
             }
             Value::Object(inner) => {
-                merge_object(map.entry(key.clone()).or_insert(Value::Null), inner, key, repeats)?;
+                merge_object(map.entry(key.clone()).or_insert(Value::Null), inner, key, state)?;
             }
             Value::Array(items) => {
                 let entry = map.entry(key.clone()).or_insert_with(|| Value::Array(Vec::new()));
-                merge_list(entry, items, rule(name, key), key, repeats)?;
+                lengths.insert(key.as_str(), entry.as_array().map_or(0, Vec::len));
+                let rule = rule(name, key);
+                let stored = merge_list(entry, items, rule, key, state)?;
+                let explicit = patch.contains_key(&format!("$setElementOrder/{key}"));
+                if !explicit && !state.keep_order && rule != ListRule::Atomic {
+                    reorder(entry, items, rule, stored);
+                }
             }
             plain => {
                 map.insert(key.clone(), plain.clone());
@@ -115,42 +132,50 @@ fn merge_object(
     for (key, order) in patch {
         if let Some(field) = key.strip_prefix("$setElementOrder/") {
             let order = order.as_array().ok_or_else(|| format!("{key} must be a list"))?;
-            if let Some(Value::Array(items)) = map.get_mut(field) {
-                reorder(items, order, rule(name, field));
+            if let Some(list) = map.get_mut(field) {
+                let stored = lengths.get(field).copied().unwrap_or(usize::MAX);
+                reorder(list, order, rule(name, field), stored);
             }
         }
     }
     Ok(())
 }
 
+/// Merges a list, appending its new items. Returns how many stored items remain.
 fn merge_list(
     target: &mut Value,
     patch: &[Value],
     rule: ListRule,
     name: &str,
-    repeats: &mut usize,
-) -> Result<(), String> {
+    state: &mut Merge,
+) -> Result<usize, String> {
     if !target.is_array() {
         *target = Value::Array(Vec::new());
     }
-    let Value::Array(items) = target else { return Ok(()) };
+    let Value::Array(items) = target else { return Ok(0) };
     match rule {
-        ListRule::Atomic => *items = patch.to_vec(),
+        ListRule::Atomic => {
+            *items = patch.to_vec();
+            Ok(0)
+        }
         ListRule::Set => {
+            let stored = items.len();
             let mut present: HashSet<String> = items.iter().map(Value::to_string).collect();
             let new = patch.iter().filter(|value| present.insert(value.to_string()));
             items.extend(new.cloned());
+            Ok(stored)
         }
-        ListRule::ByKey(key) => {
-            let replace = |item: &Value| item["$patch"] == "replace";
-            if patch.iter().any(replace) {
-                *items = patch.iter().filter(|item| !replace(item)).cloned().collect();
-                return Ok(());
-            }
-            return merge_items(items, patch, key, name, repeats);
+        ListRule::ByKey(_) if patch.iter().any(|item| item["$patch"] == "replace") => {
+            let is_directive = |item: &Value| item["$patch"] == "replace" || is_deletion(item);
+            *items = patch.iter().filter(|item| !is_directive(item)).cloned().collect();
+            Ok(0)
         }
+        ListRule::ByKey(key) => merge_items(items, patch, key, name, state),
     }
-    Ok(())
+}
+
+fn is_deletion(item: &Value) -> bool {
+    item["$patch"] == "delete"
 }
 
 fn merge_items(
@@ -158,8 +183,9 @@ fn merge_items(
     patch: &[Value],
     key: &str,
     name: &str,
-    repeats: &mut usize,
-) -> Result<(), String> {
+    state: &mut Merge,
+) -> Result<usize, String> {
+    let before = items.len();
     let mut slots: Vec<Option<Value>> = items.drain(..).map(Some).collect();
     let mut places: HashMap<String, Vec<usize>> = HashMap::new();
     for (place, item) in slots.iter().enumerate() {
@@ -182,8 +208,8 @@ fn merge_items(
         }
         let nested = object.values().any(|value| value.is_array() || value.is_object());
         if nested && !merged.insert(id.to_string()) {
-            *repeats += 1;
-            if *repeats > MAX_REPEATS {
+            state.repeats += 1;
+            if state.repeats > MAX_REPEATS {
                 return Err(format!(
                     "more than {MAX_REPEATS} items repeat the {key} of another item of {name}; \
                      combine them"
@@ -191,37 +217,55 @@ fn merge_items(
             }
         }
         match known.first().and_then(|place| slots.get_mut(*place)) {
-            Some(Some(item)) => merge_object(item, object, name, repeats)?,
+            Some(Some(item)) => merge_object(item, object, name, state)?,
             _ => {
                 let mut item = Value::Object(Map::new());
-                merge_object(&mut item, object, name, repeats)?;
+                merge_object(&mut item, object, name, state)?;
                 known.push(slots.len());
                 slots.push(Some(item));
             }
         }
     }
+    let stored = slots.iter().take(before).flatten().count();
     items.extend(slots.into_iter().flatten());
-    Ok(())
+    Ok(stored)
 }
 
-/// Sorts items by `order`. An item that is not in `order` stays after its current predecessor.
-fn reorder(items: &mut Vec<Value>, order: &[Value], rule: ListRule) {
+/// Orders a merged list, whose first `stored` items existed before the patch. The items that `order`
+/// names follow it. Each other item goes before the first of those that it preceded in the stored
+/// list, or else last.
+fn reorder(list: &mut Value, order: &[Value], rule: ListRule, stored: usize) {
+    let Value::Array(items) = list else { return };
     let id = |item: &Value| match rule {
         ListRule::ByKey(key) => item.get(key).map(Value::to_string),
         ListRule::Set | ListRule::Atomic => Some(item.to_string()),
     };
     let mut ranks = HashMap::new();
-    for (rank, entry) in order.iter().enumerate() {
+    for (rank, entry) in order.iter().filter(|entry| !is_deletion(entry)).enumerate() {
         ranks.entry(id(entry)).or_insert(rank);
     }
-    let mut last = 0;
-    let mut ranked: Vec<(usize, Value)> = Vec::with_capacity(items.len());
-    for item in items.drain(..) {
-        last = ranks.get(&id(&item)).copied().unwrap_or(last);
-        ranked.push((last, item));
+    let mut places: HashMap<Option<String>, usize> = HashMap::new();
+    let (mut named, mut others) = (Vec::new(), Vec::new());
+    for (index, item) in items.drain(..).enumerate() {
+        let key = id(&item);
+        let rank = ranks.get(&key).copied();
+        // Items with the same key share the place of the first.
+        let place = *places.entry(key).or_insert(index);
+        match rank {
+            Some(rank) => named.push((rank, place, item)),
+            None => others.push((place, item)),
+        }
     }
-    ranked.sort_by_key(|(rank, _)| *rank);
-    items.extend(ranked.into_iter().map(|(_, item)| item));
+    named.sort_by_key(|(rank, ..)| *rank);
+    others.sort_by_key(|(place, _)| *place);
+    let mut others = others.into_iter().peekable();
+    for (_, place, item) in named {
+        while let Some((_, other)) = others.next_if(|(at, _)| *at < place && place < stored) {
+            items.push(other);
+        }
+        items.push(item);
+    }
+    items.extend(others.map(|(_, item)| item));
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@ use serde_json::json;
 use super::*;
 
 fn merged(mut target: Value, patch: Value) -> Value {
-    merge(&mut target, &patch).unwrap();
+    merge(&mut target, &patch, false).unwrap();
     target
 }
 
@@ -18,7 +18,7 @@ fn containers_are_merged_by_name() {
         {"name": "c", "image": "c:1"}]}});
     let want = json!({"spec": {"containers": [
         {"name": "a", "image": "a:2",
-         "env": [{"name": "X", "value": "1"}, {"name": "Y", "value": "2"}]},
+         "env": [{"name": "Y", "value": "2"}, {"name": "X", "value": "1"}]},
         {"name": "c", "image": "c:1"}]}});
     assert_eq!(merged(target, patch), want);
 }
@@ -43,7 +43,7 @@ fn lists_without_merge_key_are_replaced() {
     let account = json!({"imagePullSecrets": [{"name": "a"}]});
     let patch = json!({"imagePullSecrets": [{"name": "b"}]});
     assert_eq!(merged(account.clone(), patch.clone()), patch);
-    let both = json!({"spec": {"imagePullSecrets": [{"name": "a"}, {"name": "b"}]}});
+    let both = json!({"spec": {"imagePullSecrets": [{"name": "b"}, {"name": "a"}]}});
     assert_eq!(merged(json!({"spec": account}), json!({"spec": patch})), both);
 }
 
@@ -57,32 +57,60 @@ fn applies_replace_retain_and_delete_directives() {
         "metadata": {"$deleteFromPrimitiveList/finalizers": ["a/b"], "finalizers": ["e/f"]},
         "gone": null});
     let want = json!({"a": {"z": 3}, "strategy": {"type": "Recreate"},
-                      "metadata": {"finalizers": ["c/d", "e/f"]}});
+                      "metadata": {"finalizers": ["e/f", "c/d"]}});
     assert_eq!(merged(target, patch), want);
-    assert!(merge(&mut json!({}), &json!({"a": {"$patch": "shred"}})).is_err());
-    assert!(merge(&mut json!({}), &json!({"env": [{"value": 1}]})).is_err());
+    assert!(merge(&mut json!({}), &json!({"a": {"$patch": "shred"}}), false).is_err());
+    assert!(merge(&mut json!({}), &json!({"env": [{"value": 1}]}), false).is_err());
+}
+
+/// One container for each letter. A capital one is the deletion of its container.
+fn containers(letters: &str) -> Value {
+    let item = |letter: char| match letter.to_ascii_lowercase() {
+        name if name == letter => json!({"name": name}),
+        name => json!({"name": name, "$patch": "delete"}),
+    };
+    letters.chars().map(item).collect()
 }
 
 #[test]
-fn set_element_order_reorders_list() {
-    let target = json!({"containers": [{"name": "a"}, {"name": "b"}, {"name": "s"}]});
-    let patch = json!({"$setElementOrder/containers": [{"name": "c"}, {"name": "b"}, {"name": "a"}],
-                       "containers": [{"name": "c"}]});
-    let names: Vec<Value> = merged(target, patch)["containers"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|item| item["name"].clone())
-        .collect();
-    assert_eq!(names, ["c", "b", "s", "a"]);
+fn lists_are_ordered_as_in_kubernetes() {
+    for (items, order, wanted) in [
+        ("x", "", "xabc"),
+        ("b", "", "abc"),
+        ("bx", "", "abxc"),
+        ("xb", "", "xabc"),
+        ("ca", "", "bca"),
+        ("Bx", "", "xac"),
+        ("", "ca", "bca"),
+        ("x", "xba", "xbac"),
+        ("x", "ax", "axbc"),
+        ("x", "abcx", "abcx"),
+        ("xC", "ax", "abx"),
+    ] {
+        let mut patch = json!({});
+        for (field, letters) in [("containers", items), ("$setElementOrder/containers", order)] {
+            if !letters.is_empty() {
+                patch[field] = containers(letters);
+            }
+        }
+        let result = merged(json!({"containers": containers("abc")}), patch);
+        assert_eq!(result["containers"], containers(wanted), "{items} in the order {order:?}");
+    }
+}
+
+#[test]
+fn stored_order_can_be_kept() {
+    let mut target = json!({"containers": containers("abc")});
+    merge(&mut target, &json!({"containers": containers("xca")}), true).unwrap();
+    assert_eq!(target["containers"], containers("abcx"));
 }
 
 #[test]
 fn repeated_merge_keys_are_limited() {
     let patch = |item: Value, count| json!({"containers": vec![item; count]});
     let nested = json!({"name": "a", "env": []});
-    assert!(merge(&mut json!({}), &patch(nested.clone(), MAX_REPEATS + 1)).is_ok());
-    let error = merge(&mut json!({}), &patch(nested, MAX_REPEATS + 2)).unwrap_err();
+    assert!(merge(&mut json!({}), &patch(nested.clone(), MAX_REPEATS + 1), false).is_ok());
+    let error = merge(&mut json!({}), &patch(nested, MAX_REPEATS + 2), false).unwrap_err();
     assert!(error.starts_with("more than 100 items repeat the name"), "{error}");
-    assert!(merge(&mut json!({}), &patch(json!({"name": "a"}), 1000)).is_ok());
+    assert!(merge(&mut json!({}), &patch(json!({"name": "a"}), 1000), false).is_ok());
 }

@@ -73,7 +73,8 @@ impl Data {
     /// The object of the corpus that an entry names.
     pub fn object_of(&self, entry: &Value) -> Result<&Object> {
         let id = text(entry, "object")?;
-        self.objects.iter().find(|object| object.id == id).with_context(|| format!("no {id}"))
+        let mut stored = self.objects.iter().chain(&self.fixtures);
+        stored.find(|object| object.id == id).with_context(|| format!("no {id}"))
     }
 }
 
