@@ -171,11 +171,12 @@ pub(crate) fn from_text<T: DeserializeOwned>(text: &str) -> Result<T, Vec<FieldE
     })
 }
 
-/// Applies the leniencies of Go's decoder that Helm charts rely on: a null among strings or
-/// quantities is a zero value, and base64 may contain line breaks. `None` if nothing changes.
+/// Applies the leniencies of Go's decoder that clients rely on: a null among strings, quantities or
+/// times is a zero value, and base64 may contain line breaks. `None` if nothing changes.
 fn normalize_like_go(text: &str) -> Option<String> {
     let mut value: Value = serde_json::from_str(text).ok()?;
     fill_nulls(&mut value);
+    fill_condition_times(&mut value);
     // Where members are texts, and where base64. Nothing is at "/".
     let (texts, bytes) = match value["kind"].as_str().unwrap_or_default() {
         "ConfigMap" => ("/data", "/binaryData"),
@@ -194,6 +195,22 @@ fn normalize_like_go(text: &str) -> Option<String> {
     }
     let read = value.to_string();
     (read != text).then_some(read)
+}
+
+/// Gives each `metav1.Condition` without a time Go's zero time, which Go clients read as unset. Every
+/// other time of a stored Kubernetes kind is optional.
+fn fill_condition_times(value: &mut Value) {
+    const KINDS: [&str; 4] =
+        ["PodDisruptionBudget", "Service", "ServiceCIDR", "ValidatingAdmissionPolicy"];
+    if !KINDS.contains(&value["kind"].as_str().unwrap_or_default()) {
+        return;
+    }
+    let conditions = value.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    for condition in conditions.into_iter().flatten() {
+        if condition.is_object() && condition["lastTransitionTime"].is_null() {
+            condition["lastTransitionTime"] = "0001-01-01T00:00:00Z".into();
+        }
+    }
 }
 
 fn members<'v>(value: &'v mut Value, pointer: &str) -> impl Iterator<Item = &'v mut Value> {

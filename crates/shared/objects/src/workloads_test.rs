@@ -398,3 +398,24 @@ fn only_the_placement_of_a_suspended_job_may_change() {
     let renamed = with(old.clone(), "/spec/template/spec/hostname", json!("other"));
     assert_eq!(wrong_update(renamed, old).len(), 1);
 }
+
+#[test]
+fn condition_needs_no_time() {
+    let absent = json!({"type": "Checked", "status": "True", "reason": "Test", "message": ""});
+    let mut null = absent.clone();
+    null["lastTransitionTime"] = Value::Null;
+    for kind in [
+        &kinds::POD_DISRUPTION_BUDGET,
+        &kinds::SERVICE,
+        &kinds::SERVICE_CIDR,
+        &kinds::VALIDATING_ADMISSION_POLICY,
+    ] {
+        let mut value = object(&kind.api_version(), kind.kind, json!({}));
+        value["status"] = json!({"conditions": [absent, null]});
+        let decoded = crate::decode(value, kind).unwrap();
+        for index in 0..2 {
+            let time = &decoded["status"]["conditions"][index]["lastTransitionTime"];
+            assert_eq!(*time, "0001-01-01T00:00:00Z", "{}", kind.kind);
+        }
+    }
+}
