@@ -131,10 +131,10 @@ impl Route {
         let mut responses = Vec::new();
         for verb in &self.verbs {
             let (_, response) = match verb.as_str() {
-                "create" if is_main => http.call(Method::POST, &collection, &self.sample).await,
-                "create" => http.call(Method::POST, &part, &change).await,
+                "create" if is_main => http.post(&collection, &self.sample).await,
+                "create" => http.post(&part, &change).await,
                 "update" => http.call(Method::PUT, &part, changed).await,
-                "patch" => http.patch(&part, "application/merge-patch+json", &change).await,
+                "patch" => http.merge(&part, &change).await,
                 "delete" => http.call(Method::DELETE, &part, &json!({})).await,
                 "deletecollection" => http.call(Method::DELETE, &collection, &json!({})).await,
                 "get" => http.get(&part).await,
@@ -222,7 +222,7 @@ async fn deny_all_policy_blocks_every_write_route() {
     assert!(routes.iter().any(|route| route.subresource == "token"), "discovery is incomplete");
     let mut failures = Vec::new();
     for route in routes.iter().filter(|route| route.subresource.is_empty()) {
-        let (code, response) = http.call(Method::POST, &route.collection, &route.sample).await;
+        let (code, response) = http.post(&route.collection, &route.sample).await;
         // The object may already have been created through another API version.
         if !code.is_success() && response["reason"] != "AlreadyExists" {
             failures.push(format!("samples.yaml needs a valid {}: {response}", route.kind));

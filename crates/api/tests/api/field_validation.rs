@@ -7,10 +7,10 @@ use crate::master::{Master, config_map};
 use crate::rest::Http;
 
 const JSON: &str = "application/json";
-const APPLY: &str = "application/apply-patch+yaml";
+pub const APPLY: &str = "application/apply-patch+yaml";
 
 /// Returns the status code, and the error message or else the warnings without their quoting.
-async fn send(http: &Http, path: &str, media_type: &str, body: &str) -> (u16, String) {
+pub async fn send(http: &Http, path: &str, media_type: &str, body: &str) -> (u16, String) {
     let method = if media_type == JSON { Method::POST } else { Method::PATCH };
     let request = http.request(method, path, &[("content-type", media_type)], body);
     let (head, answer) = http.answer(request).await;

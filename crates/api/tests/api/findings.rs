@@ -1,18 +1,17 @@
 //! Tests of the verdict by gRPC, REST and as a metric.
 
-use axum::http::StatusCode;
 use quorate_proto::v1;
 use serde_json::json;
 
 use crate::dashboard::get_as_ann;
 use crate::master::Master;
 use crate::permissions::grant_rule;
-use crate::rest::Http;
+use crate::rest::expect;
 
 #[tokio::test]
 async fn a_refresh_shows_a_write_and_only_readers_learn_its_subject() {
-    let master = Master::start().await;
-    let (http, client) = (Http::new(&master), master.client());
+    let (master, http) = Master::with_http().await;
+    let client = master.client();
     let refresh = || Box::pin(client.verdict(v1::VerdictRequest { refresh: true }));
     assert!(refresh().await.unwrap().quorum);
     master.add(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "vault"}})).await;
@@ -41,8 +40,7 @@ async fn a_bad_parameter_is_named() {
     let (_master, http) = Master::with_http().await;
     assert!(http.get("/findings/history?sinceSeconds=60").await.1["entries"].is_array());
     for (path, name) in [("/findings", "refresh"), ("/findings/history", "sinceSeconds")] {
-        let (code, refusal) = http.get(&format!("{path}?{name}=-1")).await;
-        assert_eq!(code, StatusCode::BAD_REQUEST);
+        let refusal = expect(400, http.get(&format!("{path}?{name}=-1")).await);
         assert!(refusal["message"].as_str().unwrap().starts_with(name), "{refusal}");
     }
 }

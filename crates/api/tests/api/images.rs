@@ -10,12 +10,7 @@ use serde_json::json;
 use tonic::{Code, Request};
 
 use crate::master::{Master, pod};
-
-fn by_ann<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert("impersonate-user", "ann".parse().unwrap());
-    request
-}
+use crate::permissions::{by_ann, role_binding};
 
 /// Whether `ann` may push, list and remove in a namespace.
 async fn allowed(master: &Master, namespace: &str) -> [bool; 3] {
@@ -40,14 +35,7 @@ async fn default_roles_grant_images_per_namespace() {
     master.registry.ensure_system_roles(None).await.unwrap();
     assert_eq!(allowed(&master, "default").await, [false; 3]);
     for (role, expected) in [("view", [false, true, false]), ("edit", [true; 3])] {
-        let binding = json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",
-            "metadata": {"name": role, "namespace": "default"},
-            "roleRef": {"kind": "ClusterRole", "name": role},
-            "subjects": [{"kind": "User", "name": "ann"}],
-        });
-        master.add(binding).await;
-        master.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+        master.add(role_binding(role, json!({"kind": "User", "name": "ann"}))).await;
         assert_eq!(allowed(&master, "default").await, expected, "{role}");
         assert_eq!(allowed(&master, "kube-system").await, [false; 3], "{role}");
         assert_eq!(allowed(&master, "").await, [false; 3], "{role}");
@@ -78,7 +66,6 @@ async fn node_fetches_only_what_its_pods_name() {
     let mut web = pod("web", Some("n1"));
     web["spec"]["containers"][0]["image"] = "web:1".into();
     master.add(web).await;
-    master.registry.sync_cache(Consistency::Linearizable).await.unwrap();
 
     let mut client = ImagesClient::connect(master.url()).await.unwrap();
     let request = |node: &str, digest: &Digest| v1::FetchImageRequest {

@@ -91,8 +91,7 @@ async fn failover_proxy_keeps_its_watch() {
     let mut plain = http.watch(WATCH).await;
     while plain.next().await.is_some() {}
 
-    let options = quorate_registry::WriteOptions::default();
-    Box::pin(master.registry.create(config_map("later", "1"), &options)).await.unwrap();
+    master.create(config_map("later", "1")).await;
     let mut text = String::new();
     while !text.contains("later") {
         let frame = soon("an event", proxied.frame()).await.expect("the watch has ended");

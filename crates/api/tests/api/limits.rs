@@ -4,12 +4,11 @@ use axum::http::{Method, StatusCode};
 use quorate_client::v1::nodes_client::NodesClient;
 use quorate_client::{Code, ListOptions, v1};
 use quorate_objects::{kinds, manifest};
-use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
 use crate::master::{Master, config_map, deployment, pod};
 use crate::permissions::grant;
-use crate::rest::{Http, TABLE};
+use crate::rest::{Http, TABLE, expect_error};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -21,7 +20,7 @@ async fn large_lists_are_streamed_in_every_format() {
         let mut value = config_map(&format!("c{number}"), &"x".repeat(number * 2000));
         // Trailing blank lines make a YAML emitter mark the end of its document.
         value["metadata"]["annotations"] = json!({"a": "y".repeat(5000), "z": "text\n\n"});
-        stored.push(master.registry.create(value, &WriteOptions::default()).await.unwrap().value());
+        stored.push(master.create(value).await.value());
     }
     let metadata: Vec<&Value> = stored.iter().map(|object| &object["metadata"]).collect();
     let partial = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
@@ -62,9 +61,7 @@ async fn pathological_yaml_rejected_on_create_and_apply() {
             (Method::PATCH, &apply, "application/apply-patch+yaml"),
         ] {
             let request = http.request(method, path, &[("content-type", media_type)], &body);
-            let (code, status) = http.send(request).await;
-            assert_eq!(code, StatusCode::BAD_REQUEST);
-            assert!(status["message"].as_str().unwrap().contains(expected), "{status}");
+            expect_error(400, expected, http.send(request).await);
         }
     }
 }
@@ -75,9 +72,8 @@ async fn scale_subresource_enforces_replica_limit() {
     master.add(deployment(json!({"name": "c", "image": "i"}))).await;
     let path = "/apis/apps/v1/namespaces/default/deployments/web/scale";
     let scale = json!({"spec": {"replicas": 2_000_000_000}});
-    let (code, status) = Http::new(&master).call(Method::PUT, path, &scale).await;
-    assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
-    assert!(status["message"].as_str().unwrap().contains("less than or equal to 100000"));
+    let response = Http::new(&master).call(Method::PUT, path, &scale).await;
+    expect_error(422, "less than or equal to 100000", response);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,9 +124,7 @@ async fn oversized_object_is_editable_but_cannot_grow() {
         (json!({"op": "add", "path": "/subsets/-", "value": {"addresses": []}}), "500000 values"),
         (json!({"op": "copy", "from": "/subsets/0", "path": "/subsets/-"}), "20000 values"),
     ] {
-        let (code, status) = http.call(Method::PATCH, path, &json!([operation])).await;
-        assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
-        assert!(status["message"].as_str().unwrap().contains(expected), "{status}");
+        expect_error(422, expected, http.call(Method::PATCH, path, &json!([operation])).await);
     }
     assert_eq!(http.call(Method::DELETE, path, &json!({})).await.0, StatusCode::OK);
 }

@@ -4,12 +4,11 @@ use quorate_client::v1::nodes_client::NodesClient;
 use quorate_client::v1::output::Data;
 use quorate_client::v1::stream_request::Kind;
 use quorate_client::{ClientError, Code, v1};
-use quorate_registry::WriteOptions;
 use serde_json::json;
 
 use crate::master::Master;
 use crate::nodes::{Stream, assignments, session};
-use crate::permissions::grant;
+use crate::permissions::{by_ann, grant};
 
 async fn failures(master: &Master, namespace: &str) -> Result<Vec<String>, ClientError> {
     let request = v1::ArchivedLogsRequest { namespace: namespace.into(), ..Default::default() };
@@ -24,7 +23,7 @@ async fn failures(master: &Master, namespace: &str) -> Result<Vec<String>, Clien
 async fn nodes_that_cannot_be_searched_are_named() {
     let master = Master::start().await;
     let down = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "down"}});
-    master.registry.create(down, &WriteOptions::default()).await.unwrap();
+    master.create(down).await;
     let mut session = session(&master, 1).await;
     assignments(&mut session).await;
     for completes in [true, false] {
@@ -48,14 +47,11 @@ async fn nodes_that_cannot_be_searched_are_named() {
 #[tokio::test]
 async fn a_search_needs_the_permission_to_read_logs() {
     let master = Master::start().await;
-    let endpoint = tonic::transport::Endpoint::from_shared(master.url()).unwrap();
-    let mut client = NodesClient::new(endpoint.connect().await.unwrap());
+    let mut client = NodesClient::connect(master.url()).await.unwrap();
     for (resource, refusal) in [("pods", Some(Code::PermissionDenied)), ("pods/log", None)] {
         grant(&master, "", resource, "get").await;
         let wanted = v1::ArchivedLogsRequest { namespace: "default".into(), ..Default::default() };
-        let mut request = tonic::Request::new(wanted);
-        request.metadata_mut().insert("impersonate-user", "ann".parse().unwrap());
-        let result = client.archived_logs(request).await;
+        let result = client.archived_logs(by_ann(wanted)).await;
         assert_eq!(result.err().map(|status| status.code()), refusal, "{resource}");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_api::{ApiOptions, Server};
 use quorate_client::{Client, ClientOptions};
-use quorate_registry::{Consistency, Registry, RegistryOptions, WriteOptions};
+use quorate_registry::{Consistency, Object, Registry, RegistryOptions, WriteOptions};
 use quorate_store::{MemoryStore, SharedStore};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
@@ -40,6 +40,13 @@ impl Master {
         (master, http)
     }
 
+    /// Like [`Self::with_http`], with the default RBAC roles.
+    pub async fn with_roles() -> (Self, Http) {
+        let (master, http) = Self::with_http().await;
+        master.registry.ensure_system_roles(None).await.unwrap();
+        (master, http)
+    }
+
     /// Starts a master on an existing store, which other masters may share.
     pub async fn on(store: Arc<MemoryStore>) -> Self {
         Self::through(Arc::clone(&store), store).await
@@ -61,7 +68,8 @@ impl Master {
         master
     }
 
-    fn serve(&mut self, listener: TcpListener) {
+    pub fn start_server(&mut self) {
+        let listener = TcpListener::bind(self.address).unwrap();
         let cancel = self.cancel.child_token();
         let options = ApiOptions::new(listener, CLUSTER);
         let server = Server::new(self.registry.clone(), Arc::clone(&self.shared), options);
@@ -70,10 +78,7 @@ impl Master {
     }
 
     pub async fn stop_server(&mut self) {
-        if let Some((cancel, task)) = self.server.take() {
-            cancel.cancel();
-            task.await.unwrap();
-        }
+        self.end_server().await.unwrap();
     }
 
     /// Starts server shutdown and returns the server's task without waiting for it.
@@ -83,13 +88,13 @@ impl Master {
         task
     }
 
-    pub fn start_server(&mut self) {
-        self.serve(TcpListener::bind(self.address).unwrap());
+    pub async fn create(&self, object: Value) -> Arc<Object> {
+        Box::pin(self.registry.create(object, &WriteOptions::default())).await.unwrap()
     }
 
     /// Creates an object, and waits until the cache has it.
     pub async fn add(&self, object: Value) {
-        Box::pin(self.registry.create(object, &WriteOptions::default())).await.unwrap();
+        self.create(object).await;
         self.registry.sync_cache(Consistency::Linearizable).await.unwrap();
     }
 

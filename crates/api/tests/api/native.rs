@@ -6,13 +6,13 @@ use quorate_client::{Change, Client, PatchOptions, PatchType, WriteOptions, v1};
 use quorate_objects::kinds;
 use quorate_proto::v1::objects_client::ObjectsClient;
 use serde_json::{Value, json};
+use tonic::Code;
 use tonic::transport::Channel;
-use tonic::{Code, Request};
 use tower::ServiceExt as _;
 
 use crate::custom::{definition, establish};
 use crate::master::{Master, config_map, deployment, soon};
-use crate::permissions::{grant, role};
+use crate::permissions::{by_ann, grant, role};
 use crate::rest::Http;
 
 async fn connect(master: &Master) -> ObjectsClient<Channel> {
@@ -70,10 +70,8 @@ async fn apply_reports_created_configured_or_unchanged() {
     let spec = &applied.object.value["spec"];
     let container = &spec["template"]["spec"]["containers"][0];
     assert_eq!((applied.change, &spec["replicas"]), (Change::Configured, &json!(7)));
-    assert_eq!(
-        (&container["image"], &container["readinessProbe"]),
-        (&json!("web:2"), &Value::Null)
-    );
+    assert_eq!(container["image"], "web:2");
+    assert_eq!(container["readinessProbe"], Value::Null);
 }
 
 #[tokio::test]
@@ -106,8 +104,7 @@ async fn concurrent_applies_create_the_object_once() {
 
 async fn apply_as_ann(master: &Master, manifest: &Value) -> Result<(), tonic::Status> {
     let json = manifest.to_string().into();
-    let mut request = Request::new(v1::ApplyRequest { json, ..Default::default() });
-    request.metadata_mut().insert("impersonate-user", "ann".parse().unwrap());
+    let request = by_ann(v1::ApplyRequest { json, ..Default::default() });
     connect(master).await.apply(request).await.map(drop)
 }
 
@@ -183,10 +180,8 @@ async fn objects_round_trip_as_protobuf_structs() {
     let rounded = v1::PatchRequest { content: Some(content(&operations)), ..patch.clone() };
     let refused = objects.patch(rounded).await.unwrap_err();
     assert!(refused.message().starts_with("content[0].value: "), "{refused}");
-    objects
-        .patch(v1::PatchRequest { patch: operations.to_string().into(), ..patch })
-        .await
-        .unwrap();
+    let as_text = v1::PatchRequest { patch: operations.to_string().into(), ..patch };
+    objects.patch(as_text).await.unwrap();
     let exact = objects.get(get).await.unwrap().into_inner();
     let value: Value = serde_json::from_slice(&exact.json).unwrap();
     assert_eq!((exact.content, value.pointer(path)), (None, Some(&json!(large))));
@@ -220,10 +215,8 @@ async fn custom_resources_are_served_in_every_version() {
     let beta = format!("{group}/v1beta1");
     let references: Vec<_> = versions.iter().map(|info| info.kind.clone()).collect();
     assert_eq!(references, [kind(&format!("{group}/v1"), "Box"), kind(&beta, "Box")]);
-    assert_eq!(
-        (&*versions[0].short_names[0], &*versions[0].columns[0].json_path),
-        ("bx", ".spec.size")
-    );
+    assert_eq!(versions[0].short_names[0], "bx");
+    assert_eq!(versions[0].columns[0].json_path, ".spec.size");
 
     let old = client.find_resource(&format!("bx.v1beta1.{group}")).await.unwrap().unwrap();
     let mut watch = client.watch(old, Default::default());
@@ -305,11 +298,11 @@ async fn reflection_describes_error_details_in_both_versions() {
     check!(master, v1alpha);
 }
 
-/// A client whose requests are passed to the master after `rewrite` has changed them.
-async fn client_behind(master: &Master, rewrite: fn(&mut axum::extract::Request)) -> Client {
+/// A client whose requests reach the master as those of the user `ann`.
+async fn client_of_ann(master: &Master) -> Client {
     let channel = Channel::from_shared(master.url()).unwrap().connect_lazy();
     let forward = move |mut request: axum::extract::Request| {
-        rewrite(&mut request);
+        request.headers_mut().insert("impersonate-user", "ann".parse().unwrap());
         let response = channel.clone().oneshot(request.map(tonic::body::Body::new));
         async { response.await.unwrap() }
     };
@@ -325,10 +318,7 @@ async fn client_apply_creates_without_patch_permission() {
     for verb in ["get", "create"] {
         grant(&master, "", "configmaps", verb).await;
     }
-    let client = client_behind(&master, |request| {
-        request.headers_mut().insert("impersonate-user", "ann".parse().unwrap());
-    });
-    let (client, options) = (client.await, WriteOptions::default());
+    let (client, options) = (client_of_ann(&master).await, WriteOptions::default());
     for change in [Change::Created, Change::Unchanged] {
         assert_eq!(client.apply(&config_map("a", "1"), &options).await.unwrap().change, change);
     }

@@ -50,12 +50,7 @@ async fn set(session: &mut NodeSession, wanted: &str) -> v1::Object {
 }
 
 async fn removed(session: &mut NodeSession, wanted: &str) {
-    loop {
-        let assignments = assignments(session).await;
-        if assignments.removed.iter().any(|key| key.name == wanted) {
-            return;
-        }
-    }
+    while !assignments(session).await.removed.iter().any(|key| key.name == wanted) {}
 }
 
 #[tokio::test]
@@ -63,12 +58,12 @@ async fn node_receives_full_assignments_then_deltas() {
     let master = Master::start().await;
     let registry = &master.registry;
     let options = WriteOptions::default();
-    registry.create(config_map("used", "1"), &options).await.unwrap();
-    registry.create(config_map("unused", "1"), &options).await.unwrap();
-    registry.create(pod("other", Some("n2")), &options).await.unwrap();
+    master.create(config_map("used", "1")).await;
+    master.create(config_map("unused", "1")).await;
+    master.create(pod("other", Some("n2"))).await;
     let mut own = pod("own", Some("n1"));
     own["spec"]["volumes"] = json!([{"name": "v", "configMap": {"name": "used"}}]);
-    registry.create(own, &options).await.unwrap();
+    master.create(own).await;
 
     let mut session = session(&master, 1).await;
     assert_eq!(session.welcome.cluster_id, CLUSTER);
@@ -81,7 +76,7 @@ async fn node_receives_full_assignments_then_deltas() {
     assert_eq!(node.labels()["zone"], "a");
     assert_eq!(node.value()["status"]["capacity"]["cpu"], "2");
 
-    registry.create(pod("later", Some("n1")), &options).await.unwrap();
+    master.create(pod("later", Some("n1"))).await;
     set(&mut session, "later").await;
     let mut changed = config_map("used", "2");
     changed["metadata"]["labels"] = json!({});
@@ -99,18 +94,18 @@ async fn agent_reporting_held_objects_receives_delta() {
     let registry = &master.registry;
     let options = WriteOptions::default();
     for name in ["used", "deleted", "unused"] {
-        registry.create(config_map(name, "1"), &options).await.unwrap();
+        master.create(config_map(name, "1")).await;
     }
     let mut own = pod("own", Some("n1"));
     own["spec"]["volumes"] = json!([
         {"name": "v", "configMap": {"name": "used"}},
         {"name": "w", "configMap": {"name": "deleted"}},
     ]);
-    registry.create(own, &options).await.unwrap();
-    registry.create(pod("moved", Some("n2")), &options).await.unwrap();
-    registry.create(pod("changed", Some("n1")), &options).await.unwrap();
-    registry.create(pod("new", Some("n1")), &options).await.unwrap();
-    registry.create(pod("ahead", Some("n1")), &options).await.unwrap();
+    master.create(own).await;
+    master.create(pod("moved", Some("n2"))).await;
+    master.create(pod("changed", Some("n1"))).await;
+    master.create(pod("new", Some("n1"))).await;
+    master.create(pod("ahead", Some("n1"))).await;
     let read = |kind, name| registry.get(kind, "default", name, Consistency::Linearizable);
     let mut objects = Vec::new();
     for (kind, name) in [
@@ -169,16 +164,13 @@ async fn cursor_replaces_the_list_of_services() {
     for name in ["kept", "deleted"] {
         let service = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": name, "namespace": "default"}, "spec": {"ports": [{"port": 80}]}});
-        master.registry.create(service, &WriteOptions::default()).await.unwrap();
+        master.create(service).await;
         objects.push(set(&mut first, name).await);
     }
     let mut cursor = Cursor::default();
     objects.iter().for_each(|object| cursor.insert(&object.json));
-    master
-        .registry
-        .delete(&kinds::SERVICE, "default", "deleted", &Default::default())
-        .await
-        .unwrap();
+    let options = Default::default();
+    master.registry.delete(&kinds::SERVICE, "default", "deleted", &options).await.unwrap();
     removed(&mut first, "deleted").await;
 
     let resume = async |cursor: Cursor| {
@@ -211,7 +203,7 @@ async fn missing_held_objects_report_triggers_full_sync() {
 async fn status_reports_update_and_remove_pods() {
     let master = Master::start().await;
     let registry = &master.registry;
-    registry.create(pod("p", Some("n1")), &WriteOptions::default()).await.unwrap();
+    master.create(pod("p", Some("n1"))).await;
     let mut session = session(&master, 1).await;
     let uid = set(&mut session, "p").await.uid;
     let pods = vec![report("p", &uid, false), report("p", "of-an-older-pod", false)];
@@ -236,9 +228,9 @@ async fn status_reports_update_and_remove_pods() {
 #[tokio::test]
 async fn agent_cannot_update_other_nodes_pods() {
     let master = Master::start().await;
-    let (registry, options) = (&master.registry, WriteOptions::default());
-    let own = registry.create(pod("own", Some("n1")), &options).await.unwrap();
-    let far = registry.create(pod("far", Some("n2")), &options).await.unwrap();
+    let registry = &master.registry;
+    let own = master.create(pod("own", Some("n1"))).await;
+    let far = master.create(pod("far", Some("n2"))).await;
     let read = |name| registry.get(&kinds::POD, "default", name, Consistency::Linearizable);
     let mut session = session(&master, 1).await;
     // A report without a UID is ignored, because it could refer to any pod of that name.
@@ -384,10 +376,9 @@ fn frame(frame: Frame) -> v1::AgentFrame {
 /// A master with pod `p` on node n1, and that node's session.
 pub async fn with_pod() -> (Master, NodeSession) {
     let master = Master::start().await;
-    let registry = &master.registry;
-    registry.create(pod("p", Some("n1")), &WriteOptions::default()).await.unwrap();
-    registry.create(pod("waiting", None), &WriteOptions::default()).await.unwrap();
-    registry.create(pod("far", Some("n2")), &WriteOptions::default()).await.unwrap();
+    master.create(pod("p", Some("n1"))).await;
+    master.create(pod("waiting", None)).await;
+    master.create(pod("far", Some("n2"))).await;
     let session = session(&master, 1).await;
     (master, session)
 }
@@ -416,10 +407,9 @@ async fn logs_stream_until_either_side_closes() {
 async fn stream_errors_explain_the_cause() {
     let (master, mut session) = with_pod().await;
     let client = master.client();
-    let refused = |pod: &'static str, container: &str| {
-        let client = client.clone();
+    let refused = async |pod: &str, container: &str| {
         let options = v1::LogOptions { container: container.into(), ..Default::default() };
-        async move { client.logs("default", pod, options).await.err().unwrap() }
+        client.logs("default", pod, options).await.err().unwrap()
     };
     assert!(refused("none", "").await.is_not_found());
     assert!(refused("p", "sidecar").await.message.contains("main"));

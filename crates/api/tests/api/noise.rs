@@ -8,7 +8,7 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
 
 use crate::master::{Master, soon};
-use crate::rest::Http;
+use crate::rest::{Http, expect};
 
 const WORDS: &[&str] = &[
     "metadata",
@@ -126,36 +126,28 @@ const TARGETS: &[(Method, &str)] = &[
 ];
 
 async fn prepare(http: &Http) {
-    let make = async |path: &str, value: Value| {
-        let (code, answer) = http.call(Method::POST, path, &value).await;
-        assert!(code.is_success(), "{answer}");
-    };
     let meta = |name: &str| json!({"name": name});
     let template = json!({
         "metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]},
     });
-    make("/api/v1/namespaces/default/configmaps", json!({"metadata": meta("m")})).await;
-    make("/api/v1/namespaces/default/serviceaccounts", json!({"metadata": meta("default")})).await;
-    make(
-        "/api/v1/namespaces/default/pods",
-        json!({"metadata": meta("p"), "spec": template["spec"]}),
-    )
-    .await;
-    make(
-        "/apis/apps/v1/namespaces/default/deployments",
-        json!({"metadata": meta("d"), "spec": {
-            "selector": {"matchLabels": {"a": "b"}}, "template": template,
-        }}),
-    )
-    .await;
-    make(
-        "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers",
-        json!({"metadata": meta("h"), "spec": {
-            "maxReplicas": 3, "targetCPUUtilizationPercentage": 50,
-            "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"},
-        }}),
-    )
-    .await;
+    let deployment = json!({"selector": {"matchLabels": {"a": "b"}}, "template": template});
+    let autoscaler = json!({
+        "maxReplicas": 3, "targetCPUUtilizationPercentage": 50,
+        "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"},
+    });
+    for (api, plural, object) in [
+        ("api/v1", "configmaps", json!({"metadata": meta("m")})),
+        ("api/v1", "serviceaccounts", json!({"metadata": meta("default")})),
+        ("api/v1", "pods", json!({"metadata": meta("p"), "spec": template["spec"]})),
+        ("apis/apps/v1", "deployments", json!({"metadata": meta("d"), "spec": deployment})),
+        (
+            "apis/autoscaling/v1",
+            "horizontalpodautoscalers",
+            json!({"metadata": meta("h"), "spec": autoscaler}),
+        ),
+    ] {
+        expect(201, http.post(&format!("/{api}/namespaces/default/{plural}"), &object).await);
+    }
 }
 
 #[test]

@@ -89,15 +89,14 @@ async fn watch_resumes_exactly_after_server_restart() {
     let mut watch = client.watch(&kinds::CONFIG_MAP, WatchOptions::default());
     let first = soon("bookmark", watch.next()).await.unwrap();
     assert!(matches!(first, Event::Bookmark(_)), "{first:?}");
-    let options = quorate_registry::WriteOptions::default();
-    master.registry.create(config_map("a", "1"), &options).await.unwrap();
+    master.create(config_map("a", "1")).await;
     assert_eq!(next_name(&mut watch).await, "a");
 
     master.stop_server().await;
-    master.registry.create(config_map("b", "1"), &options).await.unwrap();
+    master.create(config_map("b", "1")).await;
     master.start_server();
     assert_eq!(next_name(&mut watch).await, "b");
-    master.registry.create(config_map("c", "1"), &options).await.unwrap();
+    master.create(config_map("c", "1")).await;
     assert_eq!(next_name(&mut watch).await, "c");
     // An idle watch receives bookmarks, which show that it is alive and advance its revision.
     let idle = soon("bookmark", watch.next()).await.unwrap();

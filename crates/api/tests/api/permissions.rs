@@ -40,6 +40,21 @@ pub async fn grant_rule(master: &Master, name: &str, rule: Value) {
     bind(master, name).await;
 }
 
+/// A binding to a ClusterRole in the namespace `default`.
+pub fn role_binding(role: &str, subject: Value) -> Value {
+    json!({
+        "apiVersion": RBAC, "kind": "RoleBinding",
+        "metadata": {"name": role, "namespace": "default"},
+        "roleRef": {"kind": "ClusterRole", "name": role}, "subjects": [subject],
+    })
+}
+
+pub fn by_ann<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("impersonate-user", "ann".parse().unwrap());
+    request
+}
+
 /// The status code of a request by `ann`.
 async fn as_ann(http: &Http, method: Method, path: &str, body: &Value) -> u16 {
     let request = http.request(method, path, &[("impersonate-user", "ann")], &body.to_string());
@@ -64,11 +79,8 @@ async fn upgrade_adds_new_kinds_to_default_roles() {
         bind(&master, name).await;
         for path in objects {
             assert_eq!(as_ann(&http, Method::GET, path, &json!({})).await, 404, "{name} {path}");
-            assert_eq!(
-                as_ann(&http, Method::PATCH, path, &json!({})).await,
-                patch,
-                "{name} {path}"
-            );
+            let code = as_ann(&http, Method::PATCH, path, &json!({})).await;
+            assert_eq!(code, patch, "{name} {path}");
         }
     }
 }

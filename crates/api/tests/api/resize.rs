@@ -1,11 +1,10 @@
 //! Tests of the `resize` subresource of pods.
 
 use axum::http::{Method, StatusCode};
-use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
 use crate::master::{Master, pod};
-use crate::rest::Http;
+use crate::rest::{Http, expect};
 
 const POD: &str = "/api/v1/namespaces/default/pods/p";
 const RESIZE: &str = "/api/v1/namespaces/default/pods/p/resize";
@@ -18,7 +17,7 @@ async fn start() -> (Master, Http) {
     object["spec"]["initContainers"] = json!([{"name": "init", "image": "web:1"}]);
     object["spec"]["containers"][0]["resources"] =
         json!({"requests": {"cpu": "100m"}, "limits": {"memory": "64Mi"}});
-    master.registry.create(object, &WriteOptions::default()).await.unwrap();
+    master.create(object).await;
     (master, http)
 }
 
@@ -38,8 +37,7 @@ async fn assert_refused(http: &Http, patch: Value, text: &str) {
 
 /// Creates an object, and waits until the cache has it.
 async fn create(http: &Http, path: &str, object: Value) {
-    let (code, status) = http.call(Method::POST, path, &object).await;
-    assert_eq!(code, StatusCode::CREATED, "{status}");
+    expect(201, http.post(path, &object).await);
     assert_eq!(http.get(path).await.0, StatusCode::OK);
 }
 
@@ -47,8 +45,7 @@ async fn create(http: &Http, path: &str, object: Value) {
 async fn resize_changes_only_cpu_and_memory() {
     let (_master, http) = start().await;
     assert_eq!(http.patch(POD, STRATEGIC, &cpu("1")).await.0, StatusCode::UNPROCESSABLE_ENTITY);
-    let (code, patched) = http.patch(RESIZE, STRATEGIC, &cpu("1")).await;
-    assert_eq!(code, StatusCode::OK, "{patched}");
+    let patched = expect(200, http.patch(RESIZE, STRATEGIC, &cpu("1")).await);
     assert_eq!(patched["spec"]["containers"][0]["resources"]["requests"]["cpu"], "1");
     assert_eq!(patched["metadata"]["generation"], 2);
 
@@ -58,8 +55,7 @@ async fn resize_changes_only_cpu_and_memory() {
     container["resources"]["limits"]["memory"] = json!("128Mi");
     container["resizePolicy"] =
         json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
-    let (code, updated) = http.call(Method::PUT, RESIZE, &object).await;
-    assert_eq!(code, StatusCode::OK, "{updated}");
+    let updated = expect(200, http.call(Method::PUT, RESIZE, &object).await);
     object["spec"]["containers"][0]["image"] = json!("web:1");
     assert_eq!(updated["spec"], object["spec"]);
 
@@ -103,8 +99,7 @@ async fn resize_rejected_on_small_node() {
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
     create(&http, "/api/v1/nodes", node).await;
     let status = json!({"status": {"allocatable": {"cpu": "2"}}});
-    let (code, node) = http.patch("/api/v1/nodes/n1/status", STRATEGIC, &status).await;
-    assert_eq!(code, StatusCode::OK, "{node}");
+    expect(200, http.patch("/api/v1/nodes/n1/status", STRATEGIC, &status).await);
     assert_eq!(http.get("/api/v1/nodes").await.0, StatusCode::OK);
     assert_refused(&http, cpu("3"), "allocatable").await;
     assert_eq!(http.patch(RESIZE, STRATEGIC, &cpu("2")).await.0, StatusCode::OK);

@@ -68,6 +68,14 @@ impl Http {
         self.send(self.request(method, path, &[], &body.to_string())).await
     }
 
+    pub async fn post(&self, path: &str, body: &Value) -> (StatusCode, Value) {
+        self.call(Method::POST, path, body).await
+    }
+
+    pub async fn merge(&self, path: &str, patch: &Value) -> (StatusCode, Value) {
+        self.patch(path, "application/merge-patch+json", patch).await
+    }
+
     pub async fn patch(&self, path: &str, media_type: &str, body: &Value) -> (StatusCode, Value) {
         let headers = [("content-type", media_type)];
         self.send(self.request(Method::PATCH, path, &headers, &body.to_string())).await
@@ -83,6 +91,20 @@ impl Http {
         assert_eq!(response.status(), StatusCode::OK);
         Body::new(response.into_body())
     }
+}
+
+/// Asserts the status code of a response, and returns its body.
+#[track_caller]
+pub fn expect(wanted: u16, (code, body): (StatusCode, Value)) -> Value {
+    assert_eq!(code.as_u16(), wanted, "{body}");
+    body
+}
+
+/// Asserts the status code of an error response, and that its message contains `words`.
+#[track_caller]
+pub fn expect_error(wanted: u16, words: &str, response: (StatusCode, Value)) {
+    let status = expect(wanted, response);
+    assert!(status["message"].as_str().unwrap().contains(words), "{status}");
 }
 
 pub struct Watch {
@@ -115,20 +137,16 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 #[tokio::test]
 async fn create_get_update_patch_delete_over_rest() {
     let (_master, http) = Master::with_http().await;
-    let (code, created) = http.call(Method::POST, MAPS, &config_map("a", "1")).await;
-    assert_eq!(code, StatusCode::CREATED, "{created}");
+    let created = expect(201, http.post(MAPS, &config_map("a", "1")).await);
     let one = format!("{MAPS}/a");
     assert_eq!(http.get(&one).await, (StatusCode::OK, created.clone()));
 
     let mut changed = created.clone();
     changed["data"]["key"] = "2".into();
-    let (code, updated) = http.call(Method::PUT, &one, &changed).await;
-    assert_eq!((code, &updated["data"]["key"]), (StatusCode::OK, &json!("2")));
-    let (code, conflict) = http.call(Method::PUT, &one, &changed).await;
-    assert_eq!((code, &conflict["reason"]), (StatusCode::CONFLICT, &json!("Conflict")));
+    assert_eq!(expect(200, http.call(Method::PUT, &one, &changed).await)["data"]["key"], "2");
+    assert_eq!(expect(409, http.call(Method::PUT, &one, &changed).await)["reason"], "Conflict");
 
-    let merge = "application/merge-patch+json";
-    let (code, patched) = http.patch(&one, merge, &json!({"data": {"more": "3"}})).await;
+    let (code, patched) = http.merge(&one, &json!({"data": {"more": "3"}})).await;
     assert_eq!((code, &patched["data"]["more"]), (StatusCode::OK, &json!("3")));
     let operations = json!([{"op": "remove", "path": "/data/more"}]);
     let (code, patched) = http.patch(&one, "application/json-patch+json", &operations).await;
@@ -136,15 +154,13 @@ async fn create_get_update_patch_delete_over_rest() {
     let impossible = json!([{"op": "test", "path": "/data/key", "value": "9"}]);
     let (code, status) = http.patch(&one, "application/json-patch+json", &impossible).await;
     assert_eq!((code, &status["reason"]), (StatusCode::UNPROCESSABLE_ENTITY, &json!("Invalid")));
-    let (code, _) = http.patch(&one, "text/plain", &json!({})).await;
-    assert_eq!(code, StatusCode::UNSUPPORTED_MEDIA_TYPE);
+    expect(415, http.patch(&one, "text/plain", &json!({})).await);
 
     let wrong = json!({"preconditions": {"uid": "another"}});
     assert_eq!(http.call(Method::DELETE, &one, &wrong).await.0, StatusCode::CONFLICT);
     let (code, status) = http.send(http.request(Method::DELETE, &one, &[], "")).await;
     assert_eq!((code, &status["status"]), (StatusCode::OK, &json!("Success")));
-    let (code, status) = http.get(&one).await;
-    assert_eq!(code, StatusCode::NOT_FOUND);
+    let status = expect(404, http.get(&one).await);
     assert_eq!(status["message"], "configmaps \"a\" not found");
     assert_eq!(status["details"], json!({"name": "a", "kind": "configmaps"}));
 }
@@ -152,20 +168,18 @@ async fn create_get_update_patch_delete_over_rest() {
 #[tokio::test]
 async fn paginated_list_stays_at_one_revision() {
     let (master, http) = Master::with_http().await;
-    let options = WriteOptions::default();
     for name in ["a", "b", "c", "d"] {
-        master.registry.create(config_map(name, "1"), &options).await.unwrap();
+        master.create(config_map(name, "1")).await;
     }
     let (_, first) = http.get(&format!("{MAPS}?limit=2")).await;
     assert_eq!(first["items"].as_array().unwrap().len(), 2);
     assert_eq!(first["metadata"]["remainingItemCount"], 2);
     // Later pages do not reflect creates or deletes made after the first page.
-    master.registry.create(config_map("bb", "1"), &options).await.unwrap();
+    master.create(config_map("bb", "1")).await;
     let kind = &quorate_objects::kinds::CONFIG_MAP;
     master.registry.delete(kind, "default", "d", &DeleteOptions::default()).await.unwrap();
     let token = first["metadata"]["continue"].as_str().unwrap();
-    let (code, second) = http.get(&format!("{MAPS}?limit=5&continue={token}")).await;
-    assert_eq!(code, StatusCode::OK, "{second}");
+    let second = expect(200, http.get(&format!("{MAPS}?limit=5&continue={token}")).await);
     assert_eq!(second["metadata"]["resourceVersion"], first["metadata"]["resourceVersion"]);
     let names: Vec<_> =
         second["items"].as_array().unwrap().iter().map(|o| &o["metadata"]["name"]).collect();
@@ -177,8 +191,7 @@ async fn paginated_list_stays_at_one_revision() {
     let newer = format!("{MAPS}?resourceVersion={revision}&resourceVersionMatch=NotOlderThan");
     let (_, newer) = http.get(&newer).await;
     assert_eq!(newer["items"][2]["metadata"]["name"], "bb");
-    let (code, status) = http.get(&format!("{MAPS}?resourceVersion=999999")).await;
-    assert_eq!(code, StatusCode::GATEWAY_TIMEOUT, "{status}");
+    let status = expect(504, http.get(&format!("{MAPS}?resourceVersion=999999")).await);
     assert_eq!(status["details"]["causes"][0]["reason"], "ResourceVersionTooLarge");
     // A newly started master can continue the list from the store's history, until that is
     // compacted.
@@ -193,8 +206,7 @@ async fn paginated_list_stays_at_one_revision() {
     assert_eq!((code, &status["reason"]), (StatusCode::GONE, &json!("Expired")));
     // The error's token continues at the same object, at the newest revision.
     let token = status["metadata"]["continue"].as_str().unwrap();
-    let (code, rest) = young.get(&format!("{MAPS}?continue={token}")).await;
-    assert_eq!(code, StatusCode::OK, "{rest}");
+    let rest = expect(200, young.get(&format!("{MAPS}?continue={token}")).await);
     let (_, all) = young.get(MAPS).await;
     assert_eq!(rest["items"].as_array().unwrap().last(), all["items"].as_array().unwrap().last());
 }
@@ -212,9 +224,7 @@ async fn reviews_have_no_table() {
 
 #[tokio::test]
 async fn only_service_accounts_may_discover_the_token_issuer() {
-    let master = Master::start().await;
-    master.registry.ensure_system_roles(None).await.unwrap();
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_roles().await;
     let (_, configuration) = http.get("/.well-known/openid-configuration").await;
     let text = |field: &str| configuration[field].as_str().unwrap();
     let path = text("jwks_uri").strip_prefix(text("issuer")).unwrap();
@@ -229,7 +239,7 @@ async fn only_service_accounts_may_discover_the_token_issuer() {
 #[tokio::test]
 async fn accept_header_selects_response_format() {
     let (master, http) = Master::with_http().await;
-    master.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
+    master.create(config_map("a", "1")).await;
     let (_, table) = http.get_as(MAPS, TABLE).await;
     assert_eq!((&table["kind"], &table["rows"][0]["cells"][0]), (&json!("Table"), &json!("a")));
     let partial = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
@@ -245,7 +255,7 @@ async fn accept_header_selects_response_format() {
 async fn watch_tracks_objects_entering_and_leaving_selector() {
     let (master, http) = Master::with_http().await;
     let options = WriteOptions::default();
-    let created = master.registry.create(config_map("a", "1"), &options).await.unwrap();
+    let created = master.create(config_map("a", "1")).await;
     let mut all = http.watch(&format!("{MAPS}?watch=true")).await;
     assert_eq!(all.event().await, ("ADDED".into(), "a".into()));
     let path = format!("{MAPS}?watch=1&labelSelector=app%3Da&resourceVersion={}", created.revision);
@@ -281,7 +291,7 @@ async fn watch_on_named_object_keeps_field_selector() {
 #[tokio::test]
 async fn watch_list_sends_initial_and_periodic_bookmarks() {
     let (master, http) = Master::with_http().await;
-    master.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
+    master.create(config_map("a", "1")).await;
     let path = format!(
         "{MAPS}?watch=true&allowWatchBookmarks=true&sendInitialEvents=true&\
          resourceVersionMatch=NotOlderThan"
@@ -294,14 +304,13 @@ async fn watch_list_sends_initial_and_periodic_bookmarks() {
     let later = watch.next().await.unwrap();
     assert_eq!(later["type"], "BOOKMARK");
     assert!(later["object"]["metadata"].get("annotations").is_none());
-    let (code, _) = http.get(&format!("{MAPS}?watch=true&sendInitialEvents=true")).await;
-    assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
+    expect(422, http.get(&format!("{MAPS}?watch=true&sendInitialEvents=true")).await);
 }
 
 #[tokio::test]
 async fn watch_ends_on_compaction_or_timeout() {
     let first = Master::start().await;
-    first.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
+    first.create(config_map("a", "1")).await;
     first.store.compact(first.store.status().revision, false).await.unwrap();
     let master = Master::on(first.store.clone()).await;
     let http = Http::new(&master);
@@ -310,12 +319,9 @@ async fn watch_ends_on_compaction_or_timeout() {
     assert_eq!((&event["type"], &event["object"]["code"]), (&json!("ERROR"), &json!(410)));
     assert_eq!(event["object"]["reason"], "Expired");
     assert!(old.next().await.is_none());
-    let mut short = http
-        .watch(&format!(
-            "{MAPS}?watch=true&timeoutSeconds=1&resourceVersion={}",
-            first.registry.cache().revision()
-        ))
-        .await;
+    let revision = first.registry.cache().revision();
+    let path = format!("{MAPS}?watch=true&timeoutSeconds=1&resourceVersion={revision}");
+    let mut short = http.watch(&path).await;
     assert!(short.next().await.is_none());
 }
 
@@ -325,15 +331,13 @@ async fn field_validation_rejects_warns_or_ignores() {
     let mut wrong = config_map("a", "1");
     wrong["dta"] = json!({});
     let path = |validation: &str| format!("{MAPS}?dryRun=All&fieldValidation={validation}");
-    let (code, status) = http.call(Method::POST, &path("Strict"), &wrong).await;
-    assert_eq!(code, StatusCode::BAD_REQUEST);
-    let text = status["message"].as_str().unwrap();
-    assert!(text.contains("strict decoding error: unknown field \"dta\""), "{text}");
+    let response = http.post(&path("Strict"), &wrong).await;
+    expect_error(400, "strict decoding error: unknown field \"dta\"", response);
     let request = http.request(Method::POST, &path("Warn"), &[], &wrong.to_string());
     let response = http.client.request(request).await.unwrap();
     assert_eq!(response.status(), StatusCode::CREATED);
     assert_eq!(response.headers()["warning"], "299 - \"unknown field \\\"dta\\\"\"");
-    let (code, created) = http.call(Method::POST, &path("Ignore"), &wrong).await;
+    let (code, created) = http.post(&path("Ignore"), &wrong).await;
     assert_eq!((code, created.get("dta")), (StatusCode::CREATED, None));
     // These were dry runs, so nothing was stored.
     assert_eq!(http.get(&format!("{MAPS}/a")).await.0, StatusCode::NOT_FOUND);
@@ -372,9 +376,8 @@ async fn replication_controller_has_scale_subresource() {
     let response = http.client.request(http.request(Method::POST, all, &[], &body)).await.unwrap();
     assert_eq!(response.status(), StatusCode::CREATED);
     assert_eq!(response.headers().get("warning"), None);
-    let (path, merge) = (format!("{all}/a/scale"), "application/merge-patch+json");
-    let (code, scale) = http.patch(&path, merge, &json!({"spec": {"replicas": 4}})).await;
-    assert_eq!(code, StatusCode::OK, "{scale}");
+    let path = format!("{all}/a/scale");
+    let scale = expect(200, http.merge(&path, &json!({"spec": {"replicas": 4}})).await);
     assert_eq!(scale["status"]["selector"], "app=a");
     assert_eq!(http.get(&format!("{all}/a")).await.1["spec"]["replicas"], 4);
 }
@@ -384,20 +387,16 @@ async fn scale_subresource_updates_deployment_replicas() {
     let (_master, http) = Master::with_http().await;
     let deployment = deployment(json!({"name": "main", "image": "web:1"}));
     let all = "/apis/apps/v1/namespaces/default/deployments";
-    let (code, created) = http.call(Method::POST, all, &deployment).await;
-    assert_eq!(code, StatusCode::CREATED, "{created}");
+    expect(201, http.post(all, &deployment).await);
     let path = format!("{all}/web/scale");
-    let merge = "application/merge-patch+json";
-    let (code, scale) = http.patch(&path, merge, &json!({"spec": {"replicas": 4}})).await;
+    let (code, scale) = http.merge(&path, &json!({"spec": {"replicas": 4}})).await;
     assert_eq!((code, &scale["spec"]["replicas"]), (StatusCode::OK, &json!(4)));
     assert_eq!(scale["status"]["selector"], "app=web");
     assert_eq!(http.get(&format!("{all}/web")).await.1["spec"]["replicas"], 4);
-    let (code, _) = http.patch(&path, merge, &json!({"spec": {"replicas": -1}})).await;
-    assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
+    expect(422, http.merge(&path, &json!({"spec": {"replicas": -1}})).await);
     // Writing back the current Scale is a no-op and can be repeated; a stale resourceVersion
     // conflicts.
-    let (code, _) = http.call(Method::PUT, &path, &scale).await;
-    assert_eq!(code, StatusCode::OK);
+    expect(200, http.call(Method::PUT, &path, &scale).await);
     assert_eq!(http.call(Method::PUT, &path, &scale).await.0, StatusCode::OK);
     let (_, mut old) = http.get(&path).await;
     old["metadata"]["resourceVersion"] = "1".into();
@@ -412,30 +411,25 @@ async fn cross_origin_writes_are_forbidden() {
     let send =
         |headers: &[(&str, &str)]| http.send(http.request(Method::POST, MAPS, headers, &body));
     let evil = "http://evil.example";
-    let (code, status) = send(&[("origin", evil)]).await;
-    assert_eq!(code, StatusCode::FORBIDDEN, "{status}");
+    expect(403, send(&[("origin", evil)]).await);
     // DNS rebinding: the page's host name may resolve to this machine.
-    let (code, status) = send(&[("origin", evil), ("host", "evil.example")]).await;
-    assert_eq!(code, StatusCode::FORBIDDEN, "{status}");
-    let (code, status) = send(&[("origin", http.base.as_str())]).await;
-    assert_eq!(code, StatusCode::CREATED, "{status}");
+    expect(403, send(&[("origin", evil), ("host", "evil.example")]).await);
+    expect(201, send(&[("origin", http.base.as_str())]).await);
 }
 
 #[tokio::test]
 async fn binds_pod_and_deletes_collection() {
     let (master, http) = Master::with_http().await;
     for name in ["a", "b"] {
-        master.registry.create(pod(name, None), &WriteOptions::default()).await.unwrap();
+        master.create(pod(name, None)).await;
     }
     let pods = "/api/v1/namespaces/default/pods";
     let binding = json!({"target": {"kind": "Node", "name": "n1"}});
-    let (code, status) = http.call(Method::POST, &format!("{pods}/a/binding"), &binding).await;
-    assert_eq!(code, StatusCode::CREATED, "{status}");
+    expect(201, http.post(&format!("{pods}/a/binding"), &binding).await);
     let (_, list) = http.get(&format!("{pods}?fieldSelector=spec.nodeName%3Dn1")).await;
     assert_eq!(list["items"].as_array().unwrap().len(), 1);
     let other = json!({"target": {"name": "n2"}});
-    let (code, _) = http.call(Method::POST, &format!("{pods}/a/binding"), &other).await;
-    assert_eq!(code, StatusCode::CONFLICT);
+    expect(409, http.post(&format!("{pods}/a/binding"), &other).await);
     let path = format!("{pods}?gracePeriodSeconds=0");
     let (code, deleted) = http.send(http.request(Method::DELETE, &path, &[], "")).await;
     assert_eq!((code, &deleted["kind"]), (StatusCode::OK, &json!("PodList")));
@@ -445,7 +439,7 @@ async fn binds_pod_and_deletes_collection() {
 #[tokio::test]
 async fn rejects_deletecollection_of_and_across_namespaces() {
     let (master, http) = Master::with_http().await;
-    master.registry.create(pod("p", None), &WriteOptions::default()).await.unwrap();
+    master.create(pod("p", None)).await;
     for path in ["/api/v1/namespaces", "/api/v1/pods", "/apis/apps/v1/deployments"] {
         let (code, status) = http.send(http.request(Method::DELETE, path, &[], "")).await;
         assert_eq!(code, StatusCode::METHOD_NOT_ALLOWED, "{path}: {status}");
@@ -459,18 +453,16 @@ async fn rejects_deletecollection_of_and_across_namespaces() {
 #[tokio::test]
 async fn ephemeral_containers_can_only_be_added() {
     let (master, http) = Master::with_http().await;
-    master.registry.create(pod("p", None), &WriteOptions::default()).await.unwrap();
+    master.create(pod("p", None)).await;
     let path = "/api/v1/namespaces/default/pods/p/ephemeralcontainers";
     let add = json!({"spec": {"ephemeralContainers": [{"name": "debug", "image": "tools:1"}]}});
     let strategic = "application/strategic-merge-patch+json";
-    let (code, patched) = http.patch(path, strategic, &add).await;
-    assert_eq!(code, StatusCode::OK, "{patched}");
+    let patched = expect(200, http.patch(path, strategic, &add).await);
     assert_eq!(patched["spec"]["ephemeralContainers"][0]["name"], "debug");
     let other = json!({"spec": {"nodeName": "n1"}});
     assert_eq!(http.patch(path, strategic, &other).await.1["spec"].get("nodeName"), None);
     let none = json!({"spec": {"ephemeralContainers": null}});
-    let (code, _) = http.patch(path, "application/merge-patch+json", &none).await;
-    assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
+    expect(422, http.merge(path, &none).await);
 }
 
 #[tokio::test]
@@ -484,15 +476,13 @@ async fn autoscalers_are_served_in_two_versions() {
         "metadata": {"name": "web"},
         "spec": {"scaleTargetRef": target, "maxReplicas": 5, "targetCPUUtilizationPercentage": 80},
     });
-    let (code, created) = http.call(Method::POST, &all("v1"), &autoscaler).await;
-    assert_eq!(code, StatusCode::CREATED, "{created}");
+    let created = expect(201, http.post(&all("v1"), &autoscaler).await);
     assert_eq!(created["apiVersion"], "autoscaling/v1");
     let (_, stored) = http.get(&format!("{}/web", all("v2"))).await;
     assert_eq!(stored["spec"]["metrics"][0]["resource"]["target"]["averageUtilization"], 80);
     let patch = json!({"spec": {"targetCPUUtilizationPercentage": 70}});
     let one = format!("{}/web", all("v1"));
-    let (code, patched) = http.patch(&one, "application/merge-patch+json", &patch).await;
-    assert_eq!(code, StatusCode::OK, "{patched}");
+    expect(200, http.merge(&one, &patch).await);
     let (_, list) = http.get(&all("v1")).await;
     assert_eq!(list["items"][0]["spec"]["targetCPUUtilizationPercentage"], 70);
 }
@@ -508,8 +498,7 @@ async fn events_are_served_in_two_groups() {
         "eventTime": "2026-01-01T00:00:00.000000Z", "reportingController": "c", "type": "Normal",
         "reportingInstance": "c-1", "action": "Wait",
     });
-    let (code, created) = http.call(Method::POST, all, &event).await;
-    assert_eq!((code, &created["note"]), (StatusCode::CREATED, &json!("too late")), "{created}");
+    assert_eq!(expect(201, http.post(all, &event).await)["note"], "too late");
     let (_, stored) = http.get("/api/v1/namespaces/default/events/e").await;
     assert_eq!((&stored["message"], &stored["involvedObject"]), (&json!("too late"), &regarding));
     let series = json!({"series": {"count": 2, "lastObservedTime": "2026-01-01T00:00:01.000000Z"}});
@@ -518,10 +507,7 @@ async fn events_are_served_in_two_groups() {
     assert_eq!((code, &patched["series"]["count"]), (StatusCode::OK, &json!(2)), "{patched}");
     let everywhere = "/apis/events.k8s.io/v1/events?fieldSelector=regarding.name%3D";
     let (_, list) = http.get(&format!("{everywhere}p")).await;
-    assert_eq!(
-        (&list["apiVersion"], &list["kind"]),
-        (&json!("events.k8s.io/v1"), &json!("EventList"))
-    );
+    assert_eq!([&list["apiVersion"], &list["kind"]], ["events.k8s.io/v1", "EventList"]);
     assert_eq!(list["items"], json!([patched]));
     assert_eq!(http.get(&format!("{everywhere}q")).await.1["items"], json!([]));
     let (_, table) = http.get_as(&format!("{all}?includeObject=Object"), TABLE).await;
@@ -545,27 +531,16 @@ async fn client_errors_match_kubernetes_status() {
     }
     let (code, status) = http.get(&format!("{MAPS}?fieldSelector=data.x%3D1")).await;
     assert_eq!((code, &status["reason"]), (StatusCode::BAD_REQUEST, &json!("BadRequest")));
-    let (code, _) = http.send(http.request(Method::POST, MAPS, &[], "{\"metadata\":")).await;
-    assert_eq!(code, StatusCode::BAD_REQUEST);
+    expect(400, http.send(http.request(Method::POST, MAPS, &[], "{\"metadata\":")).await);
     let protobuf = [("content-type", "application/x-unknown")];
-    let (code, _) = http.send(http.request(Method::POST, MAPS, &protobuf, "x")).await;
-    assert_eq!(code, StatusCode::UNSUPPORTED_MEDIA_TYPE);
+    expect(415, http.send(http.request(Method::POST, MAPS, &protobuf, "x")).await);
     let large = "x".repeat(quorate_api::MAX_REQUEST_BYTES + 1);
     let (code, status) = http.send(http.request(Method::POST, MAPS, &[], &large)).await;
     assert_eq!((code, &status["code"]), (StatusCode::PAYLOAD_TOO_LARGE, &json!(413)));
-    let (code, _) = http.call(Method::PUT, &format!("{MAPS}/b"), &config_map("a", "1")).await;
-    assert_eq!(code, StatusCode::BAD_REQUEST);
-    let (code, status) = http
-        .call(
-            Method::POST,
-            "/api/v1/namespaces/none/configmaps",
-            &json!({"metadata": {"name": "a"}}),
-        )
-        .await;
-    assert_eq!(
-        (code, &status["message"]),
-        (StatusCode::NOT_FOUND, &json!("namespaces \"none\" not found"))
-    );
+    expect(400, http.call(Method::PUT, &format!("{MAPS}/b"), &config_map("a", "1")).await);
+    let named = json!({"metadata": {"name": "a"}});
+    let status = expect(404, http.post("/api/v1/namespaces/none/configmaps", &named).await);
+    assert_eq!(status["message"], "namespaces \"none\" not found");
 }
 
 #[tokio::test]
@@ -591,8 +566,7 @@ async fn http1_and_http2_share_the_port() {
     let master = Master::start().await;
     let client: Client<_, Body> =
         Client::builder(TokioExecutor::new()).http2_only(true).build_http();
-    let uri = format!("{}/livez", master.url());
-    let request = Request::builder().uri(uri).body(Body::empty()).unwrap();
+    let request = Request::get(format!("{}/livez", master.url())).body(Body::empty()).unwrap();
     let response = soon("an answer", client.request(request)).await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);
     assert_eq!(response.version(), axum::http::Version::HTTP_2);

@@ -1,12 +1,12 @@
 //! Tests of CertificateSigningRequests and their `approval` and `status` subresources.
 
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use k8s_openapi::ByteString;
 use quorate_pki::CertificateAuthority;
 use serde_json::{Value, json};
 
 use crate::master::Master;
-use crate::rest::Http;
+use crate::rest::{Http, expect};
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
@@ -23,17 +23,16 @@ fn request(pem: &str) -> Value {
 }
 
 async fn patch(http: &Http, subresource: &str, patch: Value) -> (StatusCode, Value) {
-    http.patch(&format!("{REQUESTS}/a{subresource}"), "application/merge-patch+json", &patch).await
+    http.merge(&format!("{REQUESTS}/a{subresource}"), &patch).await
 }
 
 #[tokio::test]
 async fn a_third_party_approves_and_signs_through_subresources() {
     const INVALID: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
     let (_master, http) = Master::with_http().await;
-    assert_eq!(http.call(Method::POST, REQUESTS, &request("not PEM")).await.0, INVALID);
+    assert_eq!(http.post(REQUESTS, &request("not PEM")).await.0, INVALID);
     let valid = request(&quorate_pki::request().unwrap().1);
-    let (code, created) = http.call(Method::POST, REQUESTS, &valid).await;
-    assert_eq!(code, StatusCode::CREATED, "{created}");
+    let created = expect(201, http.post(REQUESTS, &valid).await);
     let (_, list) =
         http.get(&format!("{REQUESTS}?fieldSelector=spec.signerName%3Dexample.com/a")).await;
     assert_eq!(list["items"][0]["spec"]["username"], "system:admin");

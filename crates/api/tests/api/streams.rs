@@ -4,7 +4,6 @@ use axum::http::{Method, StatusCode};
 use flate2::{Compress, Compression, FlushCompress};
 use quorate_client::v1::stream_request::Kind;
 use quorate_client::v1::{input, output};
-use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -14,15 +13,10 @@ use crate::extension_server::ExtensionServer;
 use crate::master::{Master, config_map, soon};
 use crate::nodes::{Stream, with_pod};
 use crate::permissions::grant_rule;
-use crate::rest::Http;
+use crate::rest::{Http, expect, expect_error};
 
-/// Sends an upgrade request for pod `p` and waits for the 101 response.
+/// Sends an upgrade request for a path in the namespace, and waits for the 101 response.
 async fn upgraded(master: &Master, path: &str, headers: &str) -> TcpStream {
-    upgraded_at(master, &format!("pods/p/{path}"), headers).await
-}
-
-/// Like [`upgraded`], for any path in the namespace.
-async fn upgraded_at(master: &Master, path: &str, headers: &str) -> TcpStream {
     let mut stream = TcpStream::connect(master.address).await.unwrap();
     let head = format!(
         "GET /api/v1/namespaces/default/{path} HTTP/1.1\r\nHost: {}\r\n\
@@ -53,7 +47,7 @@ async fn websocket(master: &Master, path: &str, protocol: &str) -> TcpStream {
         "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
          Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: {protocol}"
     );
-    upgraded_at(master, path, &headers).await
+    upgraded(master, path, &headers).await
 }
 
 /// The first bytes of whole WebSocket messages.
@@ -89,7 +83,7 @@ struct Spdy {
 impl Spdy {
     async fn connect(master: &Master, path: &str, protocol: &str) -> Self {
         let headers = format!("Upgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: {protocol}");
-        let stream = upgraded(master, path, &headers).await;
+        let stream = upgraded(master, &format!("pods/p/{path}"), &headers).await;
         Self { stream, headers: Compress::new(Compression::fast(), true), next: 1 }
     }
 
@@ -157,10 +151,7 @@ async fn client_reset_closes_port_forward() {
 #[tokio::test]
 async fn idle_websocket_is_pinged() {
     let (master, mut session) = with_pod().await;
-    let headers = "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
-                   Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
-                   Sec-WebSocket-Protocol: v5.channel.k8s.io";
-    let client = upgraded(&master, "exec?command=tail&stdout=true", headers);
+    let client = websocket(&master, "pods/p/exec?command=tail&stdout=true", "v5.channel.k8s.io");
     let (mut client, _agent) = tokio::join!(client, Stream::open(&master, &mut session));
     hear(&mut client, b"\x89\x00").await;
 }
@@ -279,7 +270,7 @@ async fn services(master: &Master) {
         }],
     });
     for object in [service("web"), service("lonely"), endpoints] {
-        master.registry.create(object, &WriteOptions::default()).await.unwrap();
+        master.create(object).await;
     }
 }
 
@@ -331,8 +322,7 @@ async fn proxy_errors_explain_the_cause() {
     let (answer, _) = tokio::join!(get("pods/p:1/proxy/"), async {
         drop(Stream::open(&master, &mut session).await);
     });
-    let (code, status) = answer;
-    assert_eq!((code, &status["kind"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("Status")));
+    assert_eq!(expect(503, answer)["kind"], "Status");
     for (path, code, words) in [
         ("services/lonely/proxy/", 503, "no endpoints available for service \"lonely\""),
         ("services/web:81/proxy/", 503, "no service port \"81\" found"),
@@ -340,9 +330,7 @@ async fn proxy_errors_explain_the_cause() {
         ("pods/none/proxy/", 404, "pods \"none\" not found"),
         ("configmaps/a/proxy/", 404, "could not find the requested resource"),
     ] {
-        let (found, status) = get(path).await;
-        assert_eq!(found.as_u16(), code, "{path}: {status}");
-        assert!(status["message"].as_str().unwrap().contains(words), "{path}: {status}");
+        expect_error(code, words, get(path).await);
     }
     // Redirects to add a trailing slash, so that a page's relative links resolve.
     assert_eq!(get("pods/p/proxy").await.0, StatusCode::MOVED_PERMANENTLY);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::custom::{definition, establish};
 use crate::extension_server::{ExtensionServer, Received};
 use crate::master::Master;
-use crate::rest::Http;
+use crate::rest::{Http, expect};
 
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
 
@@ -47,8 +47,7 @@ struct Fixture {
 
 impl Fixture {
     async fn start(group: &'static str) -> Self {
-        let master = Master::start().await;
-        let http = Http::new(&master);
+        let (master, http) = Master::with_http().await;
         let server = ExtensionServer::start(None, webhook).await;
         let mut crd = definition(group);
         for version in crd["spec"]["versions"].as_array_mut().unwrap() {
@@ -127,8 +126,8 @@ async fn conversion_webhook_serves_non_storage_versions() {
     f.server.take();
     assert_eq!(f.http.get(&f.path("v1", "/a")).await.1["spec"]["size"], 3);
     assert!(f.server.take().is_empty(), "the storage version needs no conversion");
-    let (merge, change) = ("application/merge-patch+json", json!({"spec": {"size": 50}}));
-    let (code, patched) = f.http.patch(&f.path("v1beta1", "/a"), merge, &change).await;
+    let change = json!({"spec": {"size": 50}});
+    let (code, patched) = f.http.merge(&f.path("v1beta1", "/a"), &change).await;
     assert_eq!((code, &patched["spec"]["size"]), (StatusCode::OK, &json!(50)), "{patched}");
     assert_eq!(f.http.get(&f.path("v1", "/a")).await.1["spec"]["size"], 5);
     let (_, list) = f.http.get(&f.path("v1beta1", "")).await;
@@ -222,7 +221,7 @@ async fn field_selectors_match_converted_objects() {
         ("b", json!({"size": 5}), "DELETED"),
     ] {
         let (path, change) = (f.path("v1", &format!("/{name}")), json!({"spec": spec}));
-        f.http.patch(&path, "application/merge-patch+json", &change).await;
+        f.http.merge(&path, &change).await;
         assert_eq!(watch.event().await, (event.to_owned(), name.to_owned()));
     }
     assert_eq!(f.create("v1", "c", 6).await.0, 201);
@@ -243,8 +242,7 @@ async fn webhook_match_policy_uses_request_version() {
     let in_beta = ["/beta v1beta1 v1beta1 30", "/equivalent v1beta1 v1 3"];
     assert_eq!(f.create("v1beta1", "b", 30).await.0, 201);
     assert_eq!(f.reviews(), in_beta);
-    let (code, status) = f.http.call(Method::DELETE, &f.path("v1beta1", "/a"), &json!({})).await;
-    assert_eq!(code, StatusCode::OK, "{status}");
+    expect(200, f.http.call(Method::DELETE, &f.path("v1beta1", "/a"), &json!({})).await);
     assert_eq!(f.reviews(), in_beta);
 }
 

@@ -4,21 +4,21 @@ use axum::http::{Method, StatusCode};
 use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
-use crate::master::{Master, pod};
+use crate::master::{Master, deployment, pod};
+use crate::rest::expect;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 const AUTOSCALERS: &str = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const APPLY: &str = "application/apply-patch+yaml";
-const MERGE: &str = "application/merge-patch+json";
 
 /// Creates a ready pod and a PodDisruptionBudget that allows one eviction.
 async fn guarded(master: &Master) {
     let options = WriteOptions::default();
     let mut ready = pod("p", Some("n1"));
     ready["metadata"]["labels"] = json!({"app": "web"});
-    master.registry.create(ready.clone(), &options).await.unwrap();
+    master.create(ready.clone()).await;
     ready["status"] =
         json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
     master.registry.update_status(ready, &options).await.unwrap();
@@ -27,7 +27,7 @@ async fn guarded(master: &Master) {
         "metadata": {"name": "b", "namespace": "default"},
         "spec": {"maxUnavailable": 1, "selector": {"matchLabels": {"app": "web"}}},
     });
-    master.registry.create(budget.clone(), &options).await.unwrap();
+    master.create(budget.clone()).await;
     budget["status"] = json!({
         "currentHealthy": 1, "desiredHealthy": 0, "disruptionsAllowed": 1, "expectedPods": 1,
         "observedGeneration": 1,
@@ -46,7 +46,7 @@ async fn dry_run_eviction_changes_nothing() {
     let before = both().await;
     let evict = async |query: &str| {
         let path = format!("{PODS}/p/eviction{query}");
-        http.call(Method::POST, &path, &json!({"metadata": {"name": "p"}})).await.0
+        http.post(&path, &json!({"metadata": {"name": "p"}})).await.0
     };
     assert_eq!(evict("?dryRun=All").await, StatusCode::CREATED);
     assert_eq!(evict("?dryRun=Some").await, StatusCode::UNPROCESSABLE_ENTITY);
@@ -60,12 +60,11 @@ async fn dry_run_eviction_changes_nothing() {
 #[tokio::test]
 async fn dry_run_binding_validates_without_binding() {
     let (master, http) = Master::with_http().await;
-    let options = WriteOptions::default();
-    master.registry.create(pod("free", None), &options).await.unwrap();
-    master.registry.create(pod("bound", Some("n1")), &options).await.unwrap();
+    master.create(pod("free", None)).await;
+    master.create(pod("bound", Some("n1"))).await;
     let bind = async |pod: &str, dry_run: &str, node: &str| {
         let path = format!("{PODS}/{pod}/binding?dryRun={dry_run}");
-        http.call(Method::POST, &path, &json!({"target": {"name": node}})).await.0
+        http.post(&path, &json!({"target": {"name": node}})).await.0
     };
     let (_, before) = http.get(&format!("{PODS}/free")).await;
     assert_eq!(bind("free", "All", "n1").await, StatusCode::CREATED);
@@ -85,7 +84,7 @@ async fn cluster_scoped_objects_ignore_namespace_field() {
             "rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": [verb]}],
         })
     };
-    let (code, created) = http.call(Method::POST, roles, &role("get")).await;
+    let (code, created) = http.post(roles, &role("get")).await;
     assert_eq!((code, created["metadata"].get("namespace")), (StatusCode::CREATED, None));
     let one = format!("{roles}/r");
     let (code, updated) = http.call(Method::PUT, &one, &role("list")).await;
@@ -101,13 +100,12 @@ async fn cross_version_patches_handle_concurrent_writers() {
     let autoscaler = json!({
         "metadata": {"name": "web"}, "spec": {"scaleTargetRef": target, "maxReplicas": 5},
     });
-    let (code, created) = http.call(Method::POST, AUTOSCALERS, &autoscaler).await;
-    assert_eq!(code, StatusCode::CREATED, "{created}");
+    let created = expect(201, http.post(AUTOSCALERS, &autoscaler).await);
     let one = format!("{AUTOSCALERS}/web");
     // A patch without a resourceVersion applies to the latest version and never conflicts.
     let label = |number: usize| json!({"metadata": {"labels": {format!("l{number}"): "x"}}});
     let patches: Vec<Value> = (0..WRITERS).map(label).collect();
-    let sent = patches.iter().map(|patch| http.patch(&one, MERGE, patch));
+    let sent = patches.iter().map(|patch| http.merge(&one, patch));
     for (code, answer) in futures::future::join_all(sent).await {
         assert_eq!(code, StatusCode::OK, "{answer}");
     }
@@ -115,18 +113,14 @@ async fn cross_version_patches_handle_concurrent_writers() {
     assert_eq!(now["metadata"]["labels"].as_object().unwrap().len(), WRITERS);
     let old = &created["metadata"]["resourceVersion"];
     for revision in [old, &now["metadata"]["resourceVersion"].take()] {
-        let stale = revision == old;
         let merge = json!({"metadata": {"resourceVersion": revision}, "spec": {"maxReplicas": 7}});
-        let (code, answer) = http.patch(&one, MERGE, &merge).await;
-        let wanted = if stale { StatusCode::CONFLICT } else { StatusCode::OK };
-        assert_eq!(code, wanted, "{answer}");
+        expect(if revision == old { 409 } else { 200 }, http.merge(&one, &merge).await);
     }
     let replace = json!([
         {"op": "replace", "path": "/metadata/resourceVersion", "value": old},
         {"op": "replace", "path": "/spec/maxReplicas", "value": 9},
     ]);
-    let (code, answer) = http.patch(&one, "application/json-patch+json", &replace).await;
-    assert_eq!(code, StatusCode::CONFLICT, "{answer}");
+    expect(409, http.patch(&one, "application/json-patch+json", &replace).await);
     assert_eq!(http.get(&one).await.1["spec"]["maxReplicas"], 7);
 }
 
@@ -134,29 +128,16 @@ async fn cross_version_patches_handle_concurrent_writers() {
 async fn scaling_takes_field_ownership_of_replicas() {
     let (_master, http) = Master::with_http().await;
     let applied = |replicas: i64| {
-        json!({
-            "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
-            "spec": {
-                "replicas": replicas, "selector": {"matchLabels": {"app": "web"}},
-                "template": {
-                    "metadata": {"labels": {"app": "web"}},
-                    "spec": {"containers": [{"name": "main", "image": "web:1"}]},
-                },
-            },
-        })
+        let mut web = deployment(json!({"name": "main", "image": "web:1"}));
+        web["spec"]["replicas"] = replicas.into();
+        web
     };
     let one = format!("{DEPLOYMENTS}/web?fieldManager=applier");
-    let (code, answer) = http.patch(&one, APPLY, &applied(1)).await;
-    assert_eq!(code, StatusCode::CREATED, "{answer}");
+    expect(201, http.patch(&one, APPLY, &applied(1)).await);
     let scale = format!("{DEPLOYMENTS}/web/scale?fieldManager=scaler");
-    let (code, answer) = http.patch(&scale, MERGE, &json!({"spec": {"replicas": 4}})).await;
-    assert_eq!(code, StatusCode::OK, "{answer}");
-    let (code, answer) = http.patch(&one, APPLY, &applied(2)).await;
-    assert_eq!(code, StatusCode::CONFLICT, "{answer}");
+    expect(200, http.merge(&scale, &json!({"spec": {"replicas": 4}})).await);
+    let answer = expect(409, http.patch(&one, APPLY, &applied(2)).await);
     let cause = &answer["details"]["causes"][0];
-    assert_eq!(
-        (&cause["reason"], &cause["field"]),
-        (&json!("FieldManagerConflict"), &json!(".spec.replicas"))
-    );
+    assert_eq!([&cause["reason"], &cause["field"]], ["FieldManagerConflict", ".spec.replicas"]);
     assert!(cause["message"].as_str().unwrap().contains("scaler"), "{cause}");
 }

@@ -1,6 +1,5 @@
 //! Tests of CRDs with open schemas, match conditions and policy variables.
 
-use axum::http::{Method, StatusCode};
 use k8s_openapi::ByteString;
 use quorate_objects::kinds;
 use quorate_registry::Consistency;
@@ -9,7 +8,9 @@ use serde_json::{Value, json};
 use super::{Api, assert_contains, collection, item};
 use crate::custom::{definition, establish};
 use crate::extension_server::{ExtensionServer, Received};
+use crate::field_validation::{APPLY, send};
 use crate::master::config_map;
+use crate::rest::expect_error;
 
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
 
@@ -71,12 +72,9 @@ async fn strict_apply_checks_open_schemas() {
             "/apis/{group}.conformance.example.com/v1/namespaces/default/boxes/a\
              ?fieldManager=test&fieldValidation=Strict&dryRun=All"
         );
-        let headers = [("content-type", "application/apply-patch+yaml")];
-        let request = api.http.request(Method::PATCH, &path, &headers, body);
-        let (status, response) = api.http.send(request).await;
-        let text = response["message"].as_str().unwrap_or_default();
-        if status.as_u16() != code || !text.contains(message) {
-            failures.push(format!("{body:?}: {status} {response}"));
+        let (status, text) = send(&api.http, &path, APPLY, body).await;
+        if status != code || !text.contains(message) {
+            failures.push(format!("{body:?}: {status} {text}"));
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -88,9 +86,8 @@ async fn match_conditions_must_compile() {
     for kind in [&kinds::MUTATING_WEBHOOK_CONFIGURATION, &kinds::VALIDATING_WEBHOOK_CONFIGURATION] {
         let mut object = api.sample(kind, "", "broken");
         object["webhooks"][0]["matchConditions"][0]["expression"] = "object. == [".into();
-        let (code, status) = api.http.call(Method::POST, &collection(kind, ""), &object).await;
-        assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY, "{status}");
-        assert!(status["message"].as_str().unwrap().contains("compilation failed"), "{status}");
+        let response = api.http.post(&collection(kind, ""), &object).await;
+        expect_error(422, "compilation failed", response);
     }
 }
 
@@ -179,7 +176,7 @@ async fn policy_variables_build_on_each_other() {
         let mut object = api.sample(kind, namespace, &format!("of-{replicas}"));
         object["spec"]["replicas"] = json!(replicas);
         let path = collection(kind, namespace);
-        let (code, body) = api.http.call(Method::POST, &path, &object).await;
+        let (code, body) = api.http.post(&path, &object).await;
         if (code.as_u16(), body["reason"].as_str()) != wanted {
             failures.push(format!("{path} with {replicas} replicas: {code} {body}"));
         }

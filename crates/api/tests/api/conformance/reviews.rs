@@ -5,7 +5,7 @@ use quorate_registry::Consistency;
 use serde_json::json;
 
 use super::{Api, assert_contains};
-use crate::permissions::role;
+use crate::permissions::{role, role_binding};
 
 const USER: &str = "system:serviceaccount:default:robot";
 
@@ -37,13 +37,8 @@ async fn access_reviews_agree_with_requests() {
     let api = with_account().await;
     check_access(&api, false).await;
     api.master.add(role("lister", "", "configmaps", "list")).await;
-    let binding = json!({
-        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding",
-        "metadata": {"name": "lister", "namespace": "default"},
-        "roleRef": {"kind": "ClusterRole", "name": "lister"},
-        "subjects": [{"kind": "ServiceAccount", "name": "robot", "namespace": "default"}],
-    });
-    api.master.add(binding).await;
+    let robot = json!({"kind": "ServiceAccount", "name": "robot", "namespace": "default"});
+    api.master.add(role_binding("lister", robot)).await;
     check_access(&api, true).await;
 }
 
