@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::runtime_handler;
 
 use crate::filter::{self, NodeView, PodRules};
 use crate::preempt::{self, Preemption};
@@ -143,10 +144,37 @@ pub fn decide_class(
     key: &PodKey,
     class: &Class,
 ) -> Decision {
+    let relaxed = without_missing_handler(snapshot, class.needs());
+    let relaxed = relaxed.map(|needs| snapshot.class(needs));
+    let class = relaxed.as_ref().unwrap_or(class);
     let mut memory = snapshot.topology_mut().take_filter_cache(class);
     let decision = Search::new(snapshot, policy, key, class, &mut memory).run();
     snapshot.topology_mut().put_filter_cache(class, memory);
     decision
+}
+
+/// The requirements of a pod whose runtime handler no node has; `None` for other pods. As in
+/// Kubernetes, it is bound nonetheless, and fails on its node. So it must not preempt.
+fn without_missing_handler(
+    snapshot: &ClusterSnapshot,
+    needs: &PodRequirements,
+) -> Option<PodRequirements> {
+    let terms = &needs.required.as_ref()?.node_selector_terms;
+    let mut all = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
+    let handler = all.find_map(runtime_handler::of_requirement)?;
+    let (key, value) = runtime_handler::label(handler);
+    if snapshot.nodes().iter().any(|node| node.exists && node.labels.get(&key) == Some(&value)) {
+        return None;
+    }
+    let mut relaxed = PodRequirements { never_preempts: true, ..needs.clone() };
+    let terms = &mut relaxed.required.as_mut()?.node_selector_terms;
+    for one in terms.iter_mut().flat_map(|term| term.match_expressions.iter_mut().flatten()) {
+        if runtime_handler::of_requirement(one) == Some(handler) {
+            // Every node passes this. Removing it could empty the term, which then matches none.
+            one.operator = "NotIn".to_owned();
+        }
+    }
+    Some(relaxed)
 }
 
 /// Why a node was rejected.

@@ -104,3 +104,23 @@ fn node_change_invalidates_cached_rejection() {
         assert_eq!(decision.trace.removed[&Filter::NodeResourcesFit].examples, ["small".into()]);
     }
 }
+
+#[test]
+fn runtime_handler_is_required_only_if_a_node_has_it() {
+    let mut sandboxed = pod("p", "2", "1Gi");
+    let terms = json!([{"matchExpressions": [runtime_handler::requirement("runsc")]}]);
+    sandboxed["spec"]["affinity"] = json!({"nodeAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}});
+    let sandboxed = as_pod(&sandboxed);
+    let mut snapshot = with_nodes([node("plain", "16", "64Gi")]);
+    assert_eq!(outcome(&mut snapshot, &sandboxed), "plain");
+    // The pod waits for a node with the handler even if it does not fit there.
+    for (cpu, wanted) in [("1", None), ("2", Some("special"))] {
+        let mut special = node("special", cpu, "2Gi");
+        special["metadata"]["labels"]["runtime.quorate.dev/runsc"] = json!("true");
+        snapshot.set_node(&as_node(&special));
+        assert_eq!(decide(&mut snapshot, &Policy::default(), &sandboxed).node(), wanted);
+    }
+    snapshot.remove_node("special");
+    assert_eq!(outcome(&mut snapshot, &sandboxed), "plain");
+}

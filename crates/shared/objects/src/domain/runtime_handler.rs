@@ -1,7 +1,7 @@
 //! Runtime handler labels. An agent labels its node with each runtime of its container engine, and
 //! admission adds the label of a RuntimeClass's handler to the pod's node affinity. That keeps the
-//! pod off nodes without the runtime, and tells the agent the handler in a field that is immutable.
-//! Stored pods may have it in their `nodeSelector` instead.
+//! pod off nodes without the runtime, unless no node has it, and tells the agent the handler in a
+//! field that is immutable. Stored pods may have it in their `nodeSelector` instead.
 
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, PodSpec};
 
@@ -28,6 +28,12 @@ pub fn requirement(handler: &str) -> NodeSelectorRequirement {
     NodeSelectorRequirement { key, operator: "In".to_owned(), values }
 }
 
+/// The handler, if this is a [`requirement`].
+#[must_use]
+pub fn of_requirement(one: &NodeSelectorRequirement) -> Option<&str> {
+    of_label(&one.key).filter(|handler| *one == requirement(handler))
+}
+
 /// The handler of each [`requirement`] of a pod.
 fn in_affinity(spec: &PodSpec) -> impl Iterator<Item = &str> {
     spec.affinity
@@ -36,7 +42,7 @@ fn in_affinity(spec: &PodSpec) -> impl Iterator<Item = &str> {
         .filter_map(|node| node.required_during_scheduling_ignored_during_execution.as_ref())
         .flat_map(|required| &required.node_selector_terms)
         .flat_map(|term| term.match_expressions.iter().flatten())
-        .filter_map(|one| of_label(&one.key).filter(|handler| *one == requirement(handler)))
+        .filter_map(of_requirement)
 }
 
 /// The pod's handler; `None` for a pod without a RuntimeClass.
