@@ -24,7 +24,7 @@ use tonic::{Code, Request, Status};
 
 use crate::Etcd;
 use crate::access::EtcdCaller;
-use crate::testing::{etcd, on, put_of, said, soon};
+use crate::testing::{etcd, on, put_of, refused, soon};
 
 /// Builds a request with an auth token, or without one if `token` is empty.
 fn by<T>(token: &str, message: T) -> Request<T> {
@@ -85,10 +85,6 @@ async fn read(etcd: &Etcd, token: &str, key: &str, end: &str) -> Result<(), Stat
         ..Default::default()
     };
     etcd.range(by(token, request)).await.map(drop)
-}
-
-fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, text: &str) {
-    assert_eq!(said(&answer.unwrap_err()), (code, format!("etcdserver: {text}")));
 }
 
 #[tokio::test]
@@ -398,11 +394,8 @@ async fn unprivileged_tls_callers_are_denied() {
     // objects and snapshots.
     let root = log_in(&etcd, "root", "x").await.unwrap();
     let of_node = "system:nodes";
-    refused(
-        etcd.put(from(of_node, "", put_of("a", "b"))).await,
-        Code::InvalidArgument,
-        "user name is empty",
-    );
+    let nameless = etcd.put(from(of_node, "", put_of("a", "b"))).await;
+    refused(nameless, Code::InvalidArgument, "user name is empty");
     etcd.put(from(of_node, &root, put_of("a", "b"))).await.unwrap();
     refused(etcd.range(from(of_node, &root, secrets())).await, no, "permission denied");
     refused(etcd.put(from(of_node, &root, object())).await, no, "permission denied");

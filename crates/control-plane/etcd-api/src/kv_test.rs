@@ -6,7 +6,7 @@ use quorate_proto::etcd::etcdserverpb::{
 use tonic::{Code, Request, Status};
 
 use crate::Etcd;
-use crate::testing::{etcd, etcd_with, put_of, said};
+use crate::testing::{etcd, etcd_with, put_of, refused};
 
 async fn range(etcd: &Etcd, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
     etcd.range(Request::new(request)).await.map(tonic::Response::into_inner)
@@ -25,12 +25,12 @@ fn op(request: request_op::Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
 
-fn put_op(key: &str, value: &str) -> pb::RequestOp {
-    op(request_op::Request::RequestPut(put_of(key, value)))
+fn always(success: Vec<pb::RequestOp>) -> pb::TxnRequest {
+    pb::TxnRequest { success, ..Default::default() }
 }
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, text: &str) {
-    assert_eq!(said(&answer.unwrap_err()), (code, text.to_owned()));
+fn put_op(key: &str, value: &str) -> pb::RequestOp {
+    op(request_op::Request::RequestPut(put_of(key, value)))
 }
 
 #[tokio::test]
@@ -93,31 +93,31 @@ async fn error_codes_and_messages_match_etcd() {
     etcd.must_compact(3).await;
     let invalid = Code::InvalidArgument;
     let no_key = range(&etcd, pb::RangeRequest::default()).await;
-    refused(no_key, invalid, "etcdserver: key is not provided");
+    refused(no_key, invalid, "key is not provided");
     let order = range(&etcd, pb::RangeRequest { sort_order: 7, ..prefix("a") }).await;
-    refused(order, invalid, "etcdserver: invalid sort option");
+    refused(order, invalid, "invalid sort option");
     let gone = range(&etcd, pb::RangeRequest { revision: 2, ..prefix("a") }).await;
-    refused(gone, Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted");
+    refused(gone, Code::OutOfRange, "mvcc: required revision has been compacted");
     let future = range(&etcd, pb::RangeRequest { revision: 9, ..prefix("a") }).await;
-    refused(future, Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
+    refused(future, Code::OutOfRange, "mvcc: required revision is a future revision");
     for (revision, text) in [(3, "has been compacted"), (9, "is a future revision")] {
         let compact = pb::CompactionRequest { revision, physical: false };
-        let text = format!("etcdserver: mvcc: required revision {text}");
+        let text = format!("mvcc: required revision {text}");
         refused(etcd.compact(Request::new(compact)).await, Code::OutOfRange, &text);
     }
     let put = async |request| etcd.put(Request::new(request)).await;
     let mut wrong = put_of("", "x");
-    refused(put(wrong.clone()).await, invalid, "etcdserver: key is not provided");
+    refused(put(wrong.clone()).await, invalid, "key is not provided");
     wrong = pb::PutRequest { ignore_value: true, ..put_of("a", "x") };
-    refused(put(wrong.clone()).await, invalid, "etcdserver: value is provided");
+    refused(put(wrong.clone()).await, invalid, "value is provided");
     wrong = pb::PutRequest { ignore_lease: true, lease: 7, ..put_of("a", "x") };
-    refused(put(wrong.clone()).await, invalid, "etcdserver: lease is provided");
+    refused(put(wrong.clone()).await, invalid, "lease is provided");
     wrong = pb::PutRequest { ignore_value: true, ..put_of("none", "") };
-    refused(put(wrong.clone()).await, invalid, "etcdserver: key not found");
+    refused(put(wrong.clone()).await, invalid, "key not found");
     wrong = pb::PutRequest { lease: 77, ..put_of("a", "x") };
-    refused(put(wrong.clone()).await, Code::NotFound, "etcdserver: requested lease not found");
+    refused(put(wrong.clone()).await, Code::NotFound, "requested lease not found");
     wrong = put_of("a", &"x".repeat(1536 * 1024));
-    refused(put(wrong).await, invalid, "etcdserver: request is too large");
+    refused(put(wrong).await, invalid, "request is too large");
 }
 
 #[tokio::test]
@@ -128,19 +128,15 @@ async fn txn_limits_match_etcd() {
     let full = pb::TxnRequest { success: many(128), failure: many(128), ..Default::default() };
     txn(&etcd, full).await.unwrap();
     let over = pb::TxnRequest { failure: many(129), ..Default::default() };
-    let too_many = "etcdserver: too many operations in txn request";
+    let too_many = "too many operations in txn request";
     refused(txn(&etcd, over).await, invalid, too_many);
-    let inner = pb::TxnRequest { success: many(128), ..Default::default() };
-    let nested = pb::TxnRequest {
-        success: vec![op(request_op::Request::RequestTxn(inner))],
-        ..Default::default()
-    };
+    let inner = always(many(128));
+    let nested = always(vec![op(request_op::Request::RequestTxn(inner))]);
     refused(txn(&etcd, nested).await, invalid, too_many);
-    let twice =
-        pb::TxnRequest { success: vec![put_op("a", "1"), put_op("a", "2")], ..Default::default() };
-    refused(txn(&etcd, twice).await, invalid, "etcdserver: duplicate key given in txn request");
-    let nothing = pb::TxnRequest { success: vec![pb::RequestOp::default()], ..Default::default() };
-    refused(txn(&etcd, nothing).await, invalid, "etcdserver: key not found");
+    let twice = always(vec![put_op("a", "1"), put_op("a", "2")]);
+    refused(txn(&etcd, twice).await, invalid, "duplicate key given in txn request");
+    let nothing = always(vec![pb::RequestOp::default()]);
+    refused(txn(&etcd, nothing).await, invalid, "key not found");
 }
 
 #[tokio::test]
@@ -157,10 +153,8 @@ async fn txn_supports_every_compare_target() {
             target_union: operand,
             ..Default::default()
         };
-        txn(&etcd, pb::TxnRequest { compare: vec![compare], ..Default::default() })
-            .await
-            .unwrap()
-            .succeeded
+        let request = pb::TxnRequest { compare: vec![compare], ..Default::default() };
+        txn(&etcd, request).await.unwrap().succeeded
     };
     assert!(holds(Target::Version, Is::Equal, Some(Operand::Version(2))).await);
     assert!(holds(Target::Create, Is::Less, Some(Operand::CreateRevision(3))).await);
@@ -183,15 +177,12 @@ async fn txn_returns_one_response_per_operation() {
     let etcd = etcd().await;
     etcd.must_put("a", "1").await;
     let read = op(request_op::Request::RequestRange(prefix("a")));
-    let inner = pb::TxnRequest { success: vec![put_op("b", "2"), read], ..Default::default() };
+    let inner = always(vec![put_op("b", "2"), read]);
     let delete = pb::DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
-    let request = pb::TxnRequest {
-        success: vec![
-            op(request_op::Request::RequestDeleteRange(delete)),
-            op(request_op::Request::RequestTxn(inner)),
-        ],
-        ..Default::default()
-    };
+    let request = always(vec![
+        op(request_op::Request::RequestDeleteRange(delete)),
+        op(request_op::Request::RequestTxn(inner)),
+    ]);
     let done = txn(&etcd, request).await.unwrap();
     assert!(done.succeeded);
     assert_eq!(done.header.unwrap().revision, 3);
@@ -211,7 +202,7 @@ async fn txn_returns_one_response_per_operation() {
 
 #[tokio::test]
 async fn registry_is_read_only_for_non_admins() {
-    let denied = "etcdserver: permission denied";
+    let denied = "permission denied";
     let user = etcd().await;
     let put = user.put(Request::new(put_of("/registry/pods/default/a", "x"))).await;
     refused(put, Code::PermissionDenied, denied);
@@ -235,7 +226,7 @@ async fn txn_header_revision_advances_at_first_write() {
     let nothing = pb::DeleteRangeRequest { key: "none".into(), ..Default::default() };
     let nothing = op(request_op::Request::RequestDeleteRange(nothing));
     let success = vec![nothing.clone(), put_op("a", "1"), nothing];
-    let done = txn(&etcd, pb::TxnRequest { success, ..Default::default() }).await.unwrap();
+    let done = txn(&etcd, always(success)).await.unwrap();
     let revisions = done.responses.into_iter().map(|op| match op.response.unwrap() {
         response_op::Response::ResponseDeleteRange(r) => r.header.unwrap().revision,
         response_op::Response::ResponsePut(r) => r.header.unwrap().revision,

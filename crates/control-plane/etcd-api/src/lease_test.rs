@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request};
 
 use crate::Etcd;
-use crate::testing::{etcd, on, put_of, said, soon};
+use crate::testing::{etcd, on, put_of, refused, soon};
 
 async fn grant(etcd: &Etcd, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
     let request = pb::LeaseGrantRequest { ttl, id };
@@ -50,21 +50,11 @@ async fn lease_list_and_errors_match_etcd() {
     let ids: Vec<i64> = list.into_inner().leases.into_iter().map(|lease| lease.id).collect();
     assert_eq!(ids, [5, 9]);
     let ask = |id, ttl| etcd.lease_grant(Request::new(pb::LeaseGrantRequest { ttl, id }));
-    let refused = |status| said(&status);
-    assert_eq!(
-        refused(ask(5, 60).await.unwrap_err()),
-        (Code::FailedPrecondition, "etcdserver: lease already exists".to_owned())
-    );
-    assert_eq!(
-        refused(ask(6, 9_000_000_001).await.unwrap_err()),
-        (Code::OutOfRange, "etcdserver: too large lease TTL".to_owned())
-    );
+    refused(ask(5, 60).await, Code::FailedPrecondition, "lease already exists");
+    refused(ask(6, 9_000_000_001).await, Code::OutOfRange, "too large lease TTL");
     assert!(ask(7, -3).await.unwrap().into_inner().ttl > 0, "raised to what makes sense");
     let revoke = etcd.lease_revoke(Request::new(pb::LeaseRevokeRequest { id: 77 })).await;
-    assert_eq!(
-        refused(revoke.unwrap_err()),
-        (Code::NotFound, "etcdserver: requested lease not found".to_owned())
-    );
+    refused(revoke, Code::NotFound, "requested lease not found");
 }
 
 #[tokio::test]

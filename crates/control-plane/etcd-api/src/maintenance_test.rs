@@ -12,7 +12,7 @@ use ring::digest;
 use tonic::{Code, Request};
 
 use crate::Etcd;
-use crate::testing::{etcd, etcd_with, on, put_of, said, soon};
+use crate::testing::{etcd, etcd_with, on, put_of, refused, soon};
 
 async fn alarm(etcd: &Etcd, action: AlarmAction, kind: pb::AlarmType) -> Vec<pb::AlarmMember> {
     let request = pb::AlarmRequest { action: action.into(), member_id: 0, alarm: kind.into() };
@@ -28,9 +28,8 @@ async fn nospace_alarm_allows_only_delete_and_compact() {
     assert_eq!(alarm(&etcd, AlarmAction::Get, pb::AlarmType::None).await, [on]);
     let status = etcd.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
     assert_eq!(status.errors, ["memberID:1 alarm:NOSPACE "]);
-    let full = etcd.put(Request::new(put_of("a", "2"))).await.unwrap_err();
-    let text = "etcdserver: mvcc: database space exceeded";
-    assert_eq!(said(&full), (Code::ResourceExhausted, text.to_owned()));
+    let full = etcd.put(Request::new(put_of("a", "2"))).await;
+    refused(full, Code::ResourceExhausted, "mvcc: database space exceeded");
     let revision = etcd.must_delete("a").await;
     etcd.must_compact(revision).await;
     assert_eq!(alarm(&etcd, AlarmAction::Deactivate, pb::AlarmType::None).await, [on]);

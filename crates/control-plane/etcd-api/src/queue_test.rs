@@ -16,9 +16,10 @@ use tonic::{Code, Request, Status};
 use crate::Etcd;
 use crate::testing::{etcd, on, said, soon};
 
-async fn lease(etcd: &Etcd, id: i64) -> i64 {
-    let request = pb::LeaseGrantRequest { ttl: 60, id };
-    etcd.lease_grant(Request::new(request)).await.unwrap().into_inner().id
+async fn grant_leases(etcd: &Etcd, ids: &[i64]) {
+    for &id in ids {
+        etcd.lease_grant(Request::new(pb::LeaseGrantRequest { ttl: 60, id })).await.unwrap();
+    }
 }
 
 async fn lock(etcd: &Etcd, lease: i64) -> Result<lock::LockResponse, Status> {
@@ -31,9 +32,9 @@ fn lock_later(etcd: &Etcd, lease: i64) -> JoinHandle<Result<lock::LockResponse, 
     tokio::spawn(async move { lock(&etcd, lease).await })
 }
 
-async fn until_queued(etcd: &Etcd, key: &str) {
+async fn until_count(etcd: &Etcd, key: &str, count: i64) {
     soon(async {
-        while etcd.get(key).await.count == 0 {
+        while etcd.get(key).await.count != count {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     })
@@ -43,17 +44,15 @@ async fn until_queued(etcd: &Etcd, key: &str) {
 #[tokio::test]
 async fn lock_is_exclusive_and_fifo() {
     let etcd = etcd().await;
-    for id in [0xa, 0xb, 0xc] {
-        lease(&etcd, id).await;
-    }
+    grant_leases(&etcd, &[0xa, 0xb, 0xc]).await;
     let held = lock(&etcd, 0xa).await.unwrap();
     assert_eq!(held.key.as_ref(), b"l/a", "the layout of clientv3's concurrency package");
     let again = lock(&etcd, 0xa).await.unwrap();
     assert_eq!(again.key, held.key, "the holder holds it already");
     let second = lock_later(&etcd, 0xb);
-    until_queued(&etcd, "l/b").await;
+    until_count(&etcd, "l/b", 1).await;
     let third = lock_later(&etcd, 0xc);
-    until_queued(&etcd, "l/c").await;
+    until_count(&etcd, "l/c", 1).await;
     assert!(!second.is_finished() && !third.is_finished());
     let unlock = lock::UnlockRequest { key: held.key };
     etcd.unlock(Request::new(unlock)).await.unwrap();
@@ -68,7 +67,7 @@ async fn lock_is_exclusive_and_fifo() {
 async fn repeated_acquire_keeps_lock_and_leadership() {
     let store = FaultyStore::new(MemoryStore::new());
     let etcd = on(store.clone(), |_| {}).await;
-    lease(&etcd, 1).await;
+    grant_leases(&etcd, &[1]).await;
     let held = lock(&etcd, 1).await.unwrap();
     soon(campaign(&etcd, 1, "one")).await.unwrap().unwrap();
     store.cut_off.store(true, Ordering::Relaxed);
@@ -82,30 +81,21 @@ async fn repeated_acquire_keeps_lock_and_leadership() {
 #[tokio::test]
 async fn cancelled_waiter_leaves_queue() {
     let etcd = etcd().await;
-    for id in [1, 2] {
-        lease(&etcd, id).await;
-    }
+    grant_leases(&etcd, &[1, 2]).await;
     lock(&etcd, 1).await.unwrap();
     let waiting = lock_later(&etcd, 2);
-    until_queued(&etcd, "l/2").await;
+    until_count(&etcd, "l/2", 1).await;
     waiting.abort();
-    soon(async {
-        while etcd.get("l/2").await.count == 1 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    })
-    .await;
+    until_count(&etcd, "l/2", 0).await;
 }
 
 #[tokio::test]
 async fn waiter_with_revoked_lease_cannot_acquire() {
     let etcd = etcd().await;
-    for id in [1, 2] {
-        lease(&etcd, id).await;
-    }
+    grant_leases(&etcd, &[1, 2]).await;
     lock(&etcd, 1).await.unwrap();
     let waiting = lock_later(&etcd, 2);
-    until_queued(&etcd, "l/2").await;
+    until_count(&etcd, "l/2", 1).await;
     for id in [2, 1] {
         etcd.lease_revoke(Request::new(pb::LeaseRevokeRequest { id })).await.unwrap();
     }
@@ -128,9 +118,7 @@ fn campaign(
 #[tokio::test]
 async fn observer_sees_every_leader_change() {
     let etcd = etcd().await;
-    for id in [1, 2] {
-        lease(&etcd, id).await;
-    }
+    grant_leases(&etcd, &[1, 2]).await;
     let who = || Request::new(election::LeaderRequest { name: "e".into() });
     assert_eq!(etcd.leader(who()).await.unwrap_err().message(), "election: no leader");
     let mut seen = etcd.observe(who()).await.unwrap().into_inner();
@@ -138,7 +126,7 @@ async fn observer_sees_every_leader_change() {
     let mut next = async || soon(seen.next()).await.unwrap().unwrap().kv.unwrap().value;
     assert_eq!(next().await, "one");
     let second = campaign(&etcd, 2, "two");
-    until_queued(&etcd, "e/2").await;
+    until_count(&etcd, "e/2", 1).await;
     let proclaim = |leader: &election::LeaderKey, value: &'static str| election::ProclaimRequest {
         leader: Some(leader.clone()),
         value: value.into(),

@@ -75,3 +75,13 @@ impl Etcd {
 pub(crate) fn said(status: &Status) -> (tonic::Code, String) {
     (status.code(), status.message().to_owned())
 }
+
+/// Asserts that a call failed with `code` and the message "etcdserver: `text`".
+#[track_caller]
+pub(crate) fn refused<T: std::fmt::Debug>(
+    result: Result<T, Status>,
+    code: tonic::Code,
+    text: &str,
+) {
+    assert_eq!(said(&result.unwrap_err()), (code, format!("etcdserver: {text}")));
+}

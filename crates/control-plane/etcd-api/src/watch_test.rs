@@ -111,12 +111,8 @@ async fn replays_history_with_filters_and_prev_kv() {
     let start = pb::WatchCreateRequest { start_revision: first, prev_kv: true, ..on("a") };
     client.create(start.clone()).await;
     let response = client.next().await;
-    let values: Vec<_> = response
-        .decode_events()
-        .unwrap()
-        .iter()
-        .map(|e| e.prev_kv.as_ref().map(|kv| kv.value.clone()))
-        .collect();
+    let events = response.decode_events().unwrap();
+    let values: Vec<_> = events.into_iter().map(|e| e.prev_kv.map(|kv| kv.value)).collect();
     assert_eq!(values, [None, Some("1".into()), Some("2".into())]);
     assert!(response.header.unwrap().revision >= 4);
     let filtered = |filter: FilterType| pb::WatchCreateRequest {

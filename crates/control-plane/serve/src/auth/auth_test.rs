@@ -37,9 +37,7 @@ async fn fixture() -> Fixture {
 impl Fixture {
     /// Waits until the cache, which the authorizer reads, has seen every write.
     async fn caught_up(&self) {
-        let everything = quorate_registry::ListOptions::default();
-        let kind = &kinds::NAMESPACE;
-        self.registry.list(kind, None, &everything, Consistency::Linearizable).await.unwrap();
+        self.registry.sync_cache(Consistency::Linearizable).await.unwrap();
     }
 
     async fn create(&self, value: Value) -> Arc<quorate_registry::Object> {
@@ -59,6 +57,15 @@ impl Fixture {
             binding["metadata"]["namespace"] = namespace.into();
         }
         self.create(binding).await;
+    }
+
+    /// Creates a ClusterRole, and binds the user `jane` to it.
+    async fn grant(&self, name: &str, namespace: Option<&str>, rules: Value) {
+        let role = json!({
+            "apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": name}, "rules": rules,
+        });
+        self.create(role).await;
+        self.bind(name, namespace, jane()).await;
     }
 
     /// Write options with the RBAC escalation check that applies to this user.
@@ -117,6 +124,16 @@ fn pod(name: &str, node: &str) -> Value {
     })
 }
 
+/// A RoleBinding for the user `joe`.
+fn binding(kind: &str, role: &str) -> Value {
+    json!({
+        "apiVersion": RBAC, "kind": "RoleBinding",
+        "metadata": {"generateName": "b-", "namespace": "default"},
+        "roleRef": {"kind": kind, "name": role},
+        "subjects": [{"kind": "User", "name": "joe"}],
+    })
+}
+
 fn account(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ServiceAccount",
            "metadata": {"name": name, "namespace": "default"}})
@@ -159,17 +176,13 @@ async fn rbac_allows_only_what_bound_roles_grant() {
 #[tokio::test]
 async fn rules_match_names_subresources_and_urls() {
     let f = fixture().await;
-    f.create(json!({
-        "apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": "r"},
-        "rules": [
-            {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["mine"],
-             "verbs": ["get", "update"]},
-            {"apiGroups": ["*"], "resources": ["*/scale"], "verbs": ["*"]},
-            {"nonResourceURLs": ["/metrics/*"], "verbs": ["get"]},
-        ],
-    }))
-    .await;
-    f.bind("r", None, jane()).await;
+    let rules = json!([
+        {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["mine"],
+         "verbs": ["get", "update"]},
+        {"apiGroups": ["*"], "resources": ["*/scale"], "verbs": ["*"]},
+        {"nonResourceURLs": ["/metrics/*"], "verbs": ["get"]},
+    ]);
+    f.grant("r", None, rules).await;
     let jane_ = user("jane", &[]);
     for yes in [
         "get configmaps default/mine",
@@ -225,16 +238,8 @@ async fn rbac_writes_cannot_escalate_privileges() {
     let text = error.to_string();
     assert!(text.contains("is attempting to grant RBAC permissions not currently held"), "{text}");
     assert!(text.ends_with("{APIGroups:[\"\"], Resources:[\"nodes\"], Verbs:[\"get\"]}"), "{text}");
-    let binding = |role: &str| {
-        json!({
-            "apiVersion": RBAC, "kind": "RoleBinding",
-            "metadata": {"generateName": "b-", "namespace": "default"},
-            "roleRef": {"kind": "ClusterRole", "name": role},
-            "subjects": [{"kind": "User", "name": "joe"}],
-        })
-    };
-    f.registry.create(binding("view"), &options).await.unwrap();
-    assert!(f.registry.create(binding("cluster-admin"), &options).await.is_err());
+    f.registry.create(binding("ClusterRole", "view"), &options).await.unwrap();
+    assert!(f.registry.create(binding("ClusterRole", "cluster-admin"), &options).await.is_err());
     let root = Arc::new(user("root", &["system:masters"]));
     assert!(f.options(&root).await.admission.is_none());
 }
@@ -246,31 +251,19 @@ async fn binding_missing_role_requires_bind_verb() {
     f.bind("admin", Some("default"), jane()).await;
     let jane_ = Arc::new(user("jane", &[]));
     let options = f.options(&jane_).await;
-    let binding = |kind: &str| {
-        json!({
-            "apiVersion": RBAC, "kind": "RoleBinding",
-            "metadata": {"generateName": "b-", "namespace": "default"},
-            "roleRef": {"kind": kind, "name": "later"},
-            "subjects": [{"kind": "User", "name": "joe"}],
-        })
-    };
     for (kind, resource) in [("ClusterRole", "clusterroles"), ("Role", "roles")] {
-        let error = f.registry.create(binding(kind), &options).await.unwrap_err();
+        let error = f.registry.create(binding(kind, "later"), &options).await.unwrap_err();
         assert!(error.is_not_found(), "{error:?}");
         let text = format!("{resource}.rbac.authorization.k8s.io \"later\" not found");
         assert_eq!(error.to_string(), text);
     }
-    f.create(json!({
-        "apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": "binder"},
-        "rules": [{
-            "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["clusterroles"],
-            "resourceNames": ["later"], "verbs": ["bind"],
-        }],
-    }))
-    .await;
-    f.bind("binder", Some("default"), jane()).await;
-    f.registry.create(binding("ClusterRole"), &options).await.unwrap();
-    assert!(f.registry.create(binding("Role"), &options).await.is_err());
+    let rule = json!({
+        "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["clusterroles"],
+        "resourceNames": ["later"], "verbs": ["bind"],
+    });
+    f.grant("binder", Some("default"), json!([rule])).await;
+    f.registry.create(binding("ClusterRole", "later"), &options).await.unwrap();
+    assert!(f.registry.create(binding("Role", "later"), &options).await.is_err());
 }
 
 #[tokio::test]
@@ -544,11 +537,7 @@ async fn signing_requests_need_permissions_on_their_signer() {
             "apiGroups": [kind.group], "resources": ["signers"], "verbs": [verb],
             "resourceNames": ["example.com/*"],
         });
-        let role = json!({
-            "apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": verb}, "rules": [rule],
-        });
-        f.create(role).await;
-        f.bind(verb, None, jane()).await;
+        f.grant(verb, None, json!([rule])).await;
         f.registry.replace(changed, subresource, &options).await.unwrap();
     }
 }
@@ -559,18 +548,12 @@ async fn an_operation_needs_the_rights_for_what_it_does() {
     f.bind("system:aggregate-to-edit", Some("kube-system"), jane()).await;
     let admission = f.auth.admission(&editor, &kinds::own::operation::KIND).await.unwrap();
     let options = WriteOptions { admission, ..WriteOptions::default() };
+    let restore = json!({"type": "RestoreVolume", "claims": ["a"]});
+    let relocate = json!({"type": "MoveVolumes", "claims": ["a"], "node": "n"});
     for (namespace, spec, lacks) in [
-        ("kube-system", json!({"type": "RestoreVolume", "claims": ["a"]}), None),
-        (
-            "default",
-            json!({"type": "RestoreVolume", "claims": ["a"]}),
-            Some("persistentvolumeclaims"),
-        ),
-        (
-            "kube-system",
-            json!({"type": "MoveVolumes", "claims": ["a"], "node": "n"}),
-            Some("persistentvolumes"),
-        ),
+        ("kube-system", restore.clone(), None),
+        ("default", restore, Some("persistentvolumeclaims")),
+        ("kube-system", relocate, Some("persistentvolumes")),
         ("kube-system", json!({"type": "RotateCA"}), Some("masters")),
     ] {
         let new = json!({"apiVersion": "quorate.dev/v1", "kind": "Operation", "spec": spec,
@@ -586,8 +569,7 @@ async fn an_operation_needs_the_rights_for_what_it_does() {
     // As with the annotation that asks for a backup, it is enough to patch the PVC.
     let rule =
         json!({"apiGroups": [""], "resources": ["persistentvolumeclaims"], "verbs": ["patch"]});
-    f.create(json!({"apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": "patch"}, "rules": [rule]})).await;
-    f.bind("patch", Some("default"), jane()).await;
+    f.grant("patch", Some("default"), json!([rule])).await;
     for (type_, is_allowed) in [("BackUpVolume", true), ("PruneBackups", false)] {
         let new = json!({"apiVersion": "quorate.dev/v1", "kind": "Operation", "spec": {"type": type_, "claims": ["a"]},
             "metadata": {"namespace": "default", "generateName": "o-"}});
