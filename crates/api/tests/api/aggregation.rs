@@ -57,11 +57,32 @@ fn api_service(group: &str, port: u16, server: &ExtensionServer) -> Value {
     })
 }
 
+/// Writes the condition of the group `hive.example.com`, as the leader's controller does.
+async fn mark_available(http: &Http) {
+    let path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.hive.example.com/status";
+    let patch = json!({"status": {"conditions": [{"type": "Available", "status": "True"}]}});
+    let (code, status) = http.patch(path, "application/merge-patch+json", &patch).await;
+    assert_eq!(code, StatusCode::OK, "{status}");
+}
+
+#[tokio::test]
+async fn request_waits_for_available_condition() {
+    let (master, server) = start().await;
+    master.add(api_service("hive.example.com", server.port, &server)).await;
+    let http = Http::new(&master);
+    let mut request = Box::pin(http.get(BEES));
+    let early = tokio::time::timeout(Duration::from_millis(300), &mut request).await;
+    assert!(early.is_err(), "{early:?}");
+    mark_available(&Http::new(&master)).await;
+    assert_eq!(soon("the response", request).await.0, StatusCode::OK);
+}
+
 #[tokio::test]
 async fn proxies_authorized_requests_with_caller_identity() {
     let (master, server) = start().await;
     master.add(api_service("hive.example.com", server.port, &server)).await;
     let http = Http::new(&master);
+    mark_available(&http).await;
     let path = format!("{BEES}?dryRun=All");
     let post = |group: &str| {
         let headers =
@@ -89,6 +110,7 @@ async fn redirects_do_not_reach_clients() {
     let (master, server) = start().await;
     master.add(api_service("hive.example.com", server.port, &server)).await;
     let http = Http::new(&master);
+    mark_available(&http).await;
     let request = http.request(Method::GET, &format!("{BEES}/moved"), &[], "");
     let (head, status) = http.answer(request).await;
     assert_eq!(head.status, StatusCode::BAD_GATEWAY, "{status}");

@@ -156,6 +156,7 @@ impl Rest {
         if let Some(failure) = self.backends.failure(&backend.name) {
             return Err(backend.unavailable(&failure));
         }
+        Box::pin(self.wait_for_condition(&backend.name)).await;
         let user = parts.extensions.get::<Arc<User>>().cloned().unwrap_or_default();
         let headers =
             headers::for_backend(&parts.headers, &user).map_err(StatusError::bad_request)?;

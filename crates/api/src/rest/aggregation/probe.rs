@@ -22,11 +22,15 @@ const ROUND_DELAY: Duration = Duration::from_secs(1);
 /// Time between probes of an available server.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const CONCURRENT_PROBES: usize = 32;
+/// How long after a server's first successful probe requests wait for the condition `Available`.
+const CONDITION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Probe {
     /// The spec at the time of the probe.
     spec: APIServiceSpec,
     at: Instant,
+    /// The time of the first probe since the last failed one.
+    since: Instant,
     result: Result<Arc<RemoteVersion>, String>,
 }
 
@@ -103,6 +107,22 @@ impl Rest {
         }
     }
 
+    /// Waits until the leader has marked a server that has just come up as `Available`, so that no
+    /// request succeeds before that. After the timeout this master's own probe decides, because there
+    /// may be no leader.
+    pub(super) async fn wait_for_condition(&self, name: &str) {
+        let since = self.backends.probes.lock().get(name).map(|probe| probe.since);
+        let Some(since) = since else { return };
+        let cache = self.registry.cache();
+        let is_pending = || {
+            let Some(object) = cache.get(&kinds::API_SERVICE, "", name) else { return false };
+            object.typed::<APIService>().is_ok_and(|service| !is_available(&service))
+        };
+        let mut revisions = cache.subscribe();
+        let marked = async { while is_pending() && revisions.changed().await.is_ok() {} };
+        tokio::time::timeout_at(since + CONDITION_TIMEOUT, marked).await.ok();
+    }
+
     /// Drops the results of APIServices that are no longer proxied, and returns the ones due for a
     /// probe.
     fn due_probes(&self) -> Vec<(Backend, APIServiceSpec)> {
@@ -138,11 +158,16 @@ impl Rest {
                 resources,
             })
         });
-        self.backends
-            .probes
-            .lock()
-            .insert(backend.name, Probe { spec, at: Instant::now(), result });
+        let (mut probes, at) = (self.backends.probes.lock(), Instant::now());
+        let passed = probes.get(&backend.name).filter(|last| last.result.is_ok());
+        let since = passed.map_or(at, |last| last.since);
+        probes.insert(backend.name, Probe { spec, at, since, result });
     }
+}
+
+fn is_available(service: &APIService) -> bool {
+    let mut all = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    all.any(|condition| condition.type_ == "Available" && condition.status == "True")
 }
 
 /// Converts an `APIResourceList` to the format of aggregated discovery. Decoding it first keeps a
