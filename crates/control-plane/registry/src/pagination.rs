@@ -1,9 +1,11 @@
 //! List requests and their pages: continue tokens, and filling a page with the objects that match.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_objects::Kind;
 use quorate_store::Consistency;
+use tokio::time::Instant;
 
 use crate::cache::Cache;
 use crate::cache::listing::{ListRange, sort_key};
@@ -11,6 +13,39 @@ use crate::error::RegistryError;
 use crate::object::Object;
 use crate::options::{ListOptions, ListRevision};
 use crate::registry::{Registry, check_fields};
+
+/// Kubernetes' tokens last five to ten minutes.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(300);
+/// Precedes the stamp of a token. Masters of 0.4 read both as a part of the last object's name. They
+/// continue at the same object, because a comma sorts before every character of a DNS name.
+const STAMP_MARK: &str = ",/";
+/// Names in these groups can have characters that sort before a comma, so their tokens get no stamp.
+const UNSTAMPED_GROUPS: [&str; 2] = ["certificates.k8s.io", "rbac.authorization.k8s.io"];
+
+/// Stamps continue tokens with this process's monotonic clock, so no wall clock affects their age.
+pub(crate) struct TokenClock {
+    id: u32,
+    start: Instant,
+}
+
+impl Default for TokenClock {
+    fn default() -> Self {
+        Self { id: rand::random(), start: Instant::now() }
+    }
+}
+
+impl TokenClock {
+    fn stamp(&self, token: &str) -> String {
+        format!("{token}{STAMP_MARK}{}.{}", self.id, self.start.elapsed().as_secs())
+    }
+
+    /// `None` unless this process has stamped the token.
+    fn age(&self, token: &str) -> Option<Duration> {
+        let (id, issued) = token.split_once(STAMP_MARK)?.1.split_once('.')?;
+        let issued = Duration::from_secs(issued.parse().ok()?);
+        (id.parse::<u32>() == Ok(self.id)).then(|| self.start.elapsed().saturating_sub(issued))
+    }
+}
 
 /// The result of a list request.
 #[derive(Clone, Debug)]
@@ -29,7 +64,8 @@ impl Registry {
     /// Lists the matching objects of a kind. A `namespace` of `None` or "" means all namespaces.
     ///
     /// # Errors
-    /// [`RegistryError::Unavailable`] if a linearizable read finds no quorum.
+    /// [`RegistryError::Unavailable`] if a linearizable read finds no quorum, and
+    /// [`RegistryError::Gone`] if the continue token has expired.
     pub async fn list(
         &self,
         kind: &'static Kind,
@@ -39,13 +75,24 @@ impl Registry {
     ) -> Result<List, RegistryError> {
         check_fields(Some(kind), &options.fields)?;
         let page = Page::requested(options)?;
+        let clock = &self.inner.token_clock;
+        let age = options.continue_token.as_deref().and_then(|token| clock.age(token));
+        if let Some(requested) = page.revision
+            && age.is_some_and(|age| age > TOKEN_LIFETIME)
+        {
+            return Err(RegistryError::Gone { requested, oldest: self.inner.cache.revision() });
+        }
         match (page.revision, options.at) {
             (Some(revision), _) | (None, ListRevision::NotOlderThan(revision)) => {
                 self.inner.cache.wait(revision, self.inner.options.request_timeout).await?;
             }
             _ => self.sync_cache(consistency).await?,
         }
-        page.read(&self.inner.cache, kind, namespace, options)
+        let mut list = page.read(&self.inner.cache, kind, namespace, options)?;
+        if !UNSTAMPED_GROUPS.contains(&kind.group) {
+            list.continue_token = list.continue_token.map(|token| clock.stamp(&token));
+        }
+        Ok(list)
     }
 }
 
@@ -121,6 +168,7 @@ impl Page {
     }
 
     fn parse(token: &str) -> Result<Self, RegistryError> {
+        let token = token.split_once(STAMP_MARK).map_or(token, |(unstamped, _)| unstamped);
         let parse = || {
             let (revision, place) = token.split_once(':')?;
             let (namespace, name) = place.split_once('/')?;

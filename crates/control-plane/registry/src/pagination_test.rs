@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::*;
 use crate::object::ObjectKey;
+use crate::testing;
 
 const NAMESPACES: [&str; 3] = ["a", "a-b", "b"];
 
@@ -130,4 +131,41 @@ fn token_from_another_namespace_does_not_leave_the_requested_one() {
     };
     assert_eq!(namespaces("4:a/n0"), ["a-b"]);
     assert!(namespaces("4:b/n0").is_empty());
+}
+
+#[tokio::test]
+async fn token_expires_in_idle_cluster() {
+    let master = testing::fixture().await;
+    for name in ["a", "b"] {
+        master.add(testing::config_map(name, "1")).await;
+    }
+    let page = |continue_token: Option<String>| ListOptions {
+        limit: 1,
+        continue_token,
+        ..ListOptions::default()
+    };
+    let list = async |options: &ListOptions| {
+        let consistency = Consistency::Linearizable;
+        master.registry.list(&kinds::CONFIG_MAP, Some("default"), options, consistency).await
+    };
+    let old = page(list(&page(None)).await.unwrap().continue_token);
+    tokio::time::pause();
+    tokio::time::advance(2 * TOKEN_LIFETIME).await;
+    tokio::time::resume();
+    assert!(matches!(list(&old).await, Err(RegistryError::Gone { .. })));
+    let fresh = list(&page(None)).await.unwrap().continue_token;
+    for token in [old.inconsistent_token(), fresh] {
+        assert_eq!(list(&page(token)).await.unwrap().items[0].name(), "b");
+    }
+}
+
+#[test]
+fn other_masters_accept_stamped_token() {
+    let issuer = TokenClock { id: 1, start: Instant::now() };
+    let token = issuer.stamp("7:default/web");
+    assert_eq!(TokenClock { id: 2, ..issuer }.age(&token), None);
+    assert_eq!(Page::parse(&token).unwrap().name, "web");
+    // What 0.4 takes for the name sorts between that object and the next possible one.
+    let (_, name) = token.split_once('/').unwrap();
+    assert!(("web".."web-").contains(&name), "{name}");
 }

@@ -60,6 +60,7 @@ pub(crate) struct Inner {
     /// Weak for the same reason.
     pub volume_agents: parking_lot::Mutex<Option<Weak<dyn VolumeAgents>>>,
     pub plugins: Plugins,
+    pub token_clock: crate::pagination::TokenClock,
     /// See [`Registry::has_caught_up`].
     pub caught_up: AtomicBool,
     /// See [`Registry::failed`].

@@ -71,6 +71,7 @@ impl Registry {
                 aggregator: parking_lot::Mutex::default(),
                 volume_agents: parking_lot::Mutex::default(),
                 plugins: crate::admission::chain::Plugins::default(),
+                token_clock: crate::pagination::TokenClock::default(),
                 caught_up: false.into(),
                 failure,
             }),
