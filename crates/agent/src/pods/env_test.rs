@@ -147,3 +147,19 @@ fn withheld_secret_fails_even_optional_reference() {
     let error = resolve(json!({"name": "c", "envFrom": from})).unwrap_err().to_string();
     assert!(error.contains("secret \"withheld\" is not available: too large"), "{error}");
 }
+
+#[test]
+fn env_from_keeps_keys_that_are_not_identifiers() {
+    let source = |kind: &str, data: serde_json::Value| json!({"kind": kind, "metadata": {"name": "s", "namespace": "d"}, "data": data});
+    let config = source("ConfigMap", json!({"data-1": "v", "1.a": "v"}));
+    let sources = lookup(&[config, source("Secret", json!({"data-2": "dg=="}))]);
+    let pod = parse(json!({"metadata": {"name": "p", "namespace": "d"}}));
+    let container = parse(json!({"name": "c", "envFrom": [
+        {"configMapRef": {"name": "s"}},
+        {"prefix": "p-", "secretRef": {"name": "s"}},
+    ]}));
+    let all = variables(&pod, &container, &sources, &NodeValues::default()).unwrap();
+    for name in ["data-1", "1.a", "p-data-2"] {
+        assert_eq!(all.get(name).map(String::as_str), Some("v"), "{name}");
+    }
+}
