@@ -156,13 +156,10 @@ async fn unsubscribe_cleans_up_but_keeps_newer_session() {
     drop(new);
     assert!(feeds.state.lock().nodes.is_empty());
     let mut only = feeds.subscribe("n1", false);
-    only.refer([ObjectKey::new(&kinds::SECRET, "default", "t")].into());
+    let key = ObjectKey::new(&kinds::SECRET, "default", "t");
+    only.refer([key.clone()].into());
     only.refer(BTreeSet::new());
-    assert!(!feeds.state.lock().references.contains_key(&ObjectKey::new(
-        &kinds::SECRET,
-        "default",
-        "t"
-    )));
+    assert!(!feeds.state.lock().references.contains_key(&key));
 }
 
 #[tokio::test]

@@ -5,59 +5,31 @@ fn parse(method: Method, path: &str) -> Target {
     Target::parse(&method, &uri, &Query::of(&uri)).unwrap().unwrap()
 }
 
-fn resource(method: Method, path: &str) -> (&'static str, [String; 6]) {
-    let Target::Resource(r) = parse(method, path) else { panic!("{path}") };
-    (r.verb, [r.group, r.version, r.namespace, r.resource, r.name, r.subresource])
-}
-
 #[test]
 fn parses_resource_and_discovery_paths() {
-    let owned = |parts: [&str; 6]| parts.map(str::to_owned);
+    let check = |method: &str, path: &str, verb: &str, group: &str, parts: [&str; 4]| {
+        let Target::Resource(r) = parse(method.parse().unwrap(), path) else { panic!("{path}") };
+        assert_eq!((r.verb, r.group.as_str(), r.version.as_str()), (verb, group, "v1"), "{path}");
+        assert_eq!([r.namespace, r.resource, r.name, r.subresource], parts, "{path}");
+    };
+    let proxied = "namespaces/a/services/b:80/proxy/x/exec?watch=me";
     for (method, path, verb, parts) in [
-        (Method::GET, "/api/v1/nodes", "list", ["", "v1", "", "nodes", "", ""]),
-        (Method::GET, "/api/v1/pods?watch=1", "watch", ["", "v1", "", "pods", "", ""]),
-        (Method::GET, "/api/v1/namespaces", "list", ["", "v1", "", "namespaces", "", ""]),
-        (Method::GET, "/api/v1/namespaces/a", "get", ["", "v1", "", "namespaces", "a", ""]),
-        (
-            Method::PUT,
-            "/api/v1/namespaces/a/finalize",
-            "update",
-            ["", "v1", "", "namespaces", "a", "finalize"],
-        ),
-        (Method::POST, "/api/v1/namespaces/a/pods", "create", ["", "v1", "a", "pods", "", ""]),
-        (
-            Method::GET,
-            "/api/v1/namespaces/a/pods/b/log?follow=true",
-            "get",
-            ["", "v1", "a", "pods", "b", "log"],
-        ),
-        (
-            Method::GET,
-            "/api/v1/namespaces/a/services/b:80/proxy/x/exec?watch=me",
-            "get",
-            ["", "v1", "a", "services", "b:80", "proxy"],
-        ),
-        (
-            Method::PATCH,
-            "/apis/apps/v1/namespaces/a/deployments/b/scale",
-            "patch",
-            ["apps", "v1", "a", "deployments", "b", "scale"],
-        ),
-        (
-            Method::DELETE,
-            "/apis/apps/v1/namespaces/a/deployments",
-            "deletecollection",
-            ["apps", "v1", "a", "deployments", "", ""],
-        ),
-        (
-            Method::GET,
-            "/apis/rbac.authorization.k8s.io/v1/clusterroles/system%3Anode",
-            "get",
-            ["rbac.authorization.k8s.io", "v1", "", "clusterroles", "system:node", ""],
-        ),
+        ("GET", "nodes", "list", ["", "nodes", "", ""]),
+        ("GET", "pods?watch=1", "watch", ["", "pods", "", ""]),
+        ("GET", "namespaces", "list", ["", "namespaces", "", ""]),
+        ("GET", "namespaces/a", "get", ["", "namespaces", "a", ""]),
+        ("PUT", "namespaces/a/finalize", "update", ["", "namespaces", "a", "finalize"]),
+        ("POST", "namespaces/a/pods", "create", ["a", "pods", "", ""]),
+        ("GET", "namespaces/a/pods/b/log?follow=true", "get", ["a", "pods", "b", "log"]),
+        ("GET", proxied, "get", ["a", "services", "b:80", "proxy"]),
     ] {
-        assert_eq!(resource(method, path), (verb, owned(parts)), "{path}");
+        check(method, &format!("/api/v1/{path}"), verb, "", parts);
     }
+    let all = "/apis/apps/v1/namespaces/a/deployments";
+    check("PATCH", &format!("{all}/b/scale"), "patch", "apps", ["a", "deployments", "b", "scale"]);
+    check("DELETE", all, "deletecollection", "apps", ["a", "deployments", "", ""]);
+    let role = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system%3Anode";
+    check("GET", role, "get", "rbac.authorization.k8s.io", ["", "clusterroles", "system:node", ""]);
     assert_eq!(parse(Method::GET, "/api"), Target::CoreVersions);
     assert_eq!(parse(Method::GET, "/apis/"), Target::Groups);
     assert_eq!(parse(Method::GET, "/apis/apps"), Target::Group("apps".into()));

@@ -2,14 +2,11 @@ use super::*;
 
 #[test]
 fn parses_delete_options_from_body() {
-    let options = parse_options(
-        &json!({
-            "gracePeriodSeconds": 0, "propagationPolicy": "Foreground", "dryRun": ["All"],
-            "preconditions": {"uid": "u", "resourceVersion": "7"},
-        }),
-        Propagation::Background,
-    );
-    let options = options.unwrap();
+    let body = json!({
+        "gracePeriodSeconds": 0, "propagationPolicy": "Foreground", "dryRun": ["All"],
+        "preconditions": {"uid": "u", "resourceVersion": "7"},
+    });
+    let options = parse_options(&body, Propagation::Background).unwrap();
     assert_eq!((options.grace_seconds, options.revision), (Some(0), Some(7)));
     assert_eq!((options.uid.as_deref(), options.dry_run), (Some("u"), true));
     assert_eq!(options.propagation, Propagation::Foreground);

@@ -117,10 +117,8 @@ async fn only_the_pods_node_completes_an_expansion() {
     assert_eq!(cluster.expand("n1", 3 << 30, "").await["capacity"]["storage"], "1Gi");
     assert_eq!(cluster.expand("n1", 2 << 30, "busy").await["conditions"][1]["message"], "busy");
     let status = cluster.expand("n1", 2 << 30, "").await;
-    assert_eq!(
-        (&status["capacity"]["storage"], &status["conditions"]),
-        (&json!("2Gi"), &Value::Null)
-    );
+    assert_eq!(status["capacity"]["storage"], "2Gi");
+    assert_eq!(status["conditions"], Value::Null);
 }
 
 #[tokio::test]

@@ -23,19 +23,11 @@ fn coded() -> Vec<u8> {
 
 /// Feeds `bytes` through the rewriter in chunks of `piece` bytes and returns the output.
 async fn read(bytes: &[u8], piece: usize) -> Vec<u8> {
-    let mut builder = tokio_test_io(bytes, piece);
-    let mut all = Vec::new();
-    builder.read_to_end(&mut all).await.unwrap();
-    all
-}
-
-fn tokio_test_io(bytes: &[u8], piece: usize) -> AuthorityRewrite<impl AsyncRead + Unpin + use<>> {
-    let pieces: Vec<_> = bytes
-        .chunks(piece)
-        .map(|chunk| Ok::<_, io::Error>(bytes::Bytes::copy_from_slice(chunk)))
-        .collect();
+    let pieces = bytes.chunks(piece).map(Ok::<_, io::Error>);
     let input = tokio_util::io::StreamReader::new(futures::stream::iter(pieces));
-    AuthorityRewrite::new(input, Arc::default())
+    let mut all = Vec::new();
+    AuthorityRewrite::new(input, Arc::default()).read_to_end(&mut all).await.unwrap();
+    all
 }
 
 fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
@@ -45,25 +37,18 @@ fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
 #[tokio::test]
 async fn rewrites_url_authority_in_every_request() {
     let good = headers(b"localhost");
-    let settings = frame(4, 0, &[0; 18]);
+    let traffic = |block: &[u8]| {
+        connection(&[
+            frame(4, 0, &[0; 18]),
+            frame(1, 4, block),
+            frame(0, 1, &[1; 300]),
+            frame(1, 4 | PADDED, &[&[2], block, &[0, 0]].concat()),
+            frame(1, 4, &good),
+        ])
+    };
     for bad in [headers(b"http://127.0.0.1:7001"), headers(b"https://m1:7001"), coded()] {
-        let padded = |block: &[u8]| [&[2], block, &[0, 0]].concat();
-        let sent = connection(&[
-            settings.clone(),
-            frame(1, 4, &bad),
-            frame(0, 1, &[1; 300]),
-            frame(1, 4 | PADDED, &padded(&bad)),
-            frame(1, 4, &good),
-        ]);
-        let expected = connection(&[
-            settings.clone(),
-            frame(1, 4, &good),
-            frame(0, 1, &[1; 300]),
-            frame(1, 4 | PADDED, &padded(&good)),
-            frame(1, 4, &good),
-        ]);
         for piece in [1, 7, 10_000] {
-            assert_eq!(read(&sent, piece).await, expected, "in pieces of {piece}");
+            assert_eq!(read(&traffic(&bad), piece).await, traffic(&good), "in pieces of {piece}");
         }
     }
 }
