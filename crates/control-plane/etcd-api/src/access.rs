@@ -12,7 +12,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use crate::Etcd;
-use crate::auth::Rights;
+use crate::auth::{Permissions, Rights};
 use crate::error::{no_leader, permission_denied, user_empty};
 
 /// Key prefixes of Kubernetes objects and Service allocations. Only cluster administrators may
@@ -169,12 +169,8 @@ impl AccessGuard {
         if self.privilege == Privilege::Tenant && overlaps_clusters(&range) {
             return Err(permission_denied());
         }
-        match &self.rights {
-            Rights::All => Ok(range),
-            Rights::User(permissions) if permissions.may_read(&range) => Ok(range),
-            Rights::User(_) => Err(permission_denied()),
-            Rights::Nobody => Err(user_empty()),
-        }
+        self.check_roles(|permissions| permissions.may_read(&range))?;
+        Ok(range)
     }
 
     /// Checks read permission on `key`.
@@ -191,12 +187,8 @@ impl AccessGuard {
         if self.privilege != Privilege::Admin && overlaps_clusters(&range) {
             return Err(permission_denied());
         }
-        match &self.rights {
-            Rights::All => Ok(range),
-            Rights::User(permissions) if permissions.may_write(&range) => Ok(range),
-            Rights::User(_) => Err(permission_denied()),
-            Rights::Nobody => Err(user_empty()),
-        }
+        self.check_roles(|permissions| permissions.may_write(&range))?;
+        Ok(range)
     }
 
     /// Checks write permission on `key`.
@@ -205,12 +197,15 @@ impl AccessGuard {
         if key < FIRST_KEY || (clusters && self.privilege != Privilege::Admin) {
             return Err(permission_denied());
         }
+        self.check_roles(|it| it.may_write(&KeyRange::single(Bytes::copy_from_slice(key))))
+    }
+
+    /// Applies `allows` to the caller's permissions, if etcd authentication is enabled.
+    fn check_roles(&self, allows: impl Fn(&Permissions) -> bool) -> Result<(), Status> {
         match &self.rights {
             Rights::All => Ok(()),
-            Rights::User(permissions) => {
-                let range = KeyRange::single(Bytes::copy_from_slice(key));
-                if permissions.may_write(&range) { Ok(()) } else { Err(permission_denied()) }
-            }
+            Rights::User(permissions) if allows(permissions) => Ok(()),
+            Rights::User(_) => Err(permission_denied()),
             Rights::Nobody => Err(user_empty()),
         }
     }

@@ -3,10 +3,8 @@
 //! The queue is read only in the range that the access check returns; the requested range could
 //! include the reserved keys that hold password hashes and the token secret.
 
-use std::pin::Pin;
-
 use bytes::Bytes;
-use futures::Stream;
+use futures::stream::BoxStream;
 use quorate_proto::etcd::v3electionpb as pb;
 use quorate_proto::etcd::v3electionpb::election_server::Election;
 use quorate_registry::LeaderLossSignal;
@@ -26,7 +24,7 @@ use crate::{Etcd, error};
 /// Responses buffered for a slow observer.
 const OBSERVE_BUFFER: usize = 8;
 
-type LeaderStream = Pin<Box<dyn Stream<Item = Result<pb::LeaderResponse, Status>> + Send>>;
+type LeaderStream = BoxStream<'static, Result<pb::LeaderResponse, Status>>;
 
 #[tonic::async_trait]
 impl Election for Etcd {
@@ -200,8 +198,7 @@ impl Observer {
             self.send_leader(leader, found.revision).await?;
         }
         let request = WatchRequest { range, start_revision: from, ..WatchRequest::default() };
-        let watcher = self.etcd.store.watch(request);
-        let mut watcher = match watcher {
+        let mut watcher = match self.etcd.store.watch(request) {
             Err(StoreError::Compacted(_)) => return Ok(()),
             other => other.map_err(failed)?,
         };

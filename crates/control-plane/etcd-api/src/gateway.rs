@@ -163,10 +163,8 @@ where
                 let refused = Status::unimplemented("Method Not Allowed: use POST");
                 return Ok(refusal(&refused, StatusCode::METHOD_NOT_ALLOWED));
             }
-            Ok(translate(inner, call, request).await.unwrap_or_else(|status| {
-                let code = http_code(status.code());
-                refusal(&status, code)
-            }))
+            let response = translate(inner, call, request).await;
+            Ok(response.unwrap_or_else(|status| refusal(&status, http_code(status.code()))))
         }))
     }
 }

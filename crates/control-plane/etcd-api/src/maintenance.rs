@@ -1,9 +1,7 @@
 //! gRPC service `etcdserverpb.Maintenance`: status, alarms, defragmentation, hashes, snapshots and
 //! leadership transfer.
 
-use std::pin::Pin;
-
-use futures::Stream;
+use futures::stream::BoxStream;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
@@ -26,7 +24,7 @@ pub const ETCD_VERSION: &str = "3.5.21";
 const SNAPSHOT_BUFFER: usize = 2;
 
 type Chunk = Result<pb::SnapshotResponse, Status>;
-type Chunks = Pin<Box<dyn Stream<Item = Chunk> + Send>>;
+type Chunks = BoxStream<'static, Chunk>;
 
 #[tonic::async_trait]
 impl Maintenance for Etcd {

@@ -331,10 +331,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
                 };
                 self.watches.insert(id, watched);
             }
-            Err(StoreError::Compacted(revision)) => {
-                let compact_revision = signed(revision);
-                self.send(pb::WatchResponse { compact_revision, ..self.canceled(id, "") });
-            }
+            Err(error @ StoreError::Compacted(_)) => self.watch_ended(id, error),
             Err(other) => {
                 let reason = error::store_status(other).message().to_owned();
                 self.send(self.canceled(id, &reason));
@@ -370,15 +367,14 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     /// Sends a progress notification to each watch that requested them and had no events in the
     /// last interval.
     fn notify_progress(&mut self) {
-        let mut responses = Vec::new();
         for (id, watched) in &mut self.watches {
             if watched.progress_notify && watched.quiet && !watched.is_ahead() {
                 let header = self.etcd.header(watched.watcher.progress());
-                responses.push(pb::WatchResponse { header, watch_id: *id, ..Default::default() });
+                let response = pb::WatchResponse { header, watch_id: *id, ..Default::default() };
+                self.out.push_back(response);
             }
             watched.quiet = true;
         }
-        self.out.extend(responses);
     }
 
     fn response(&self, watch_id: i64) -> pb::WatchResponse {

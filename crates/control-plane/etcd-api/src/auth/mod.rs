@@ -13,7 +13,7 @@ use quorate_proto::etcd::etcdserverpb::auth_server::Auth;
 use tonic::{Request, Response, Status};
 
 pub(crate) use password::Hasher;
-pub(crate) use view::{AuthCache, Rights};
+pub(crate) use view::{AuthCache, Permissions, Rights};
 
 use crate::{Etcd, error};
 use state::State;
@@ -177,8 +177,7 @@ impl Auth for Etcd {
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
         self.guard(&request).await?.manage()?;
         let state = self.within(request.metadata(), self.load_auth()).await?.state;
-        let name = |role: &_| state::role_name(role);
-        let roles = state.roles.iter().map(name).collect();
+        let roles = state.roles.iter().map(state::role_name).collect();
         Ok(Response::new(pb::AuthRoleListResponse { header: self.header_now(), roles }))
     }
 
