@@ -402,8 +402,8 @@ fn only_the_placement_of_a_suspended_job_may_change() {
 #[test]
 fn condition_needs_no_time() {
     let absent = json!({"type": "Checked", "status": "True", "reason": "Test", "message": ""});
-    let mut null = absent.clone();
-    null["lastTransitionTime"] = Value::Null;
+    let mut unset = absent.clone();
+    unset["lastTransitionTime"] = Value::Null;
     for kind in [
         &kinds::POD_DISRUPTION_BUDGET,
         &kinds::SERVICE,
@@ -411,7 +411,7 @@ fn condition_needs_no_time() {
         &kinds::VALIDATING_ADMISSION_POLICY,
     ] {
         let mut value = object(&kind.api_version(), kind.kind, json!({}));
-        value["status"] = json!({"conditions": [absent, null]});
+        value["status"] = json!({"conditions": [absent, unset]});
         let decoded = crate::decode(value, kind).unwrap();
         for index in 0..2 {
             let time = &decoded["status"]["conditions"][index]["lastTransitionTime"];
