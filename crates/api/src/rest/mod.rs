@@ -16,6 +16,7 @@ mod request;
 mod response;
 mod streams;
 mod subresources;
+mod unserved;
 mod verbs;
 
 use std::sync::{Arc, OnceLock};
@@ -246,7 +247,7 @@ impl Rest {
             None if measures => metrics::kind_of(resource),
             None => find(group, version, resource),
         };
-        let kind = kind.ok_or_else(StatusError::no_resource)?;
+        let kind = kind.ok_or_else(|| unserved::error(group, version, resource))?;
         if !kind.namespaced && !request.namespace.is_empty() {
             return Err(StatusError::no_resource());
         }

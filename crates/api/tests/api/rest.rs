@@ -522,6 +522,23 @@ async fn events_are_served_in_two_groups() {
 }
 
 #[tokio::test]
+async fn unserved_kubernetes_resources_are_refused_by_name() {
+    let (_master, http) = Master::with_http().await;
+    for (group, resource) in [
+        ("admissionregistration.k8s.io", "mutatingadmissionpolicies"),
+        ("certificates.k8s.io", "clustertrustbundles"),
+        ("metrics.k8s.io", "nodes"),
+        ("resource.k8s.io", "deviceclasses"),
+        ("storagemigration.k8s.io", "storageversionmigrations"),
+    ] {
+        let (code, status) = http.get(&format!("/apis/{group}/v1/{resource}")).await;
+        assert_eq!((code, &status["reason"]), (StatusCode::NOT_FOUND, &json!("NotFound")));
+        let expected = format!("does not serve {resource} of {group}/v1;");
+        assert!(status["message"].as_str().unwrap().contains(&expected), "{status}");
+    }
+}
+
+#[tokio::test]
 async fn client_errors_match_kubernetes_status() {
     let (_master, http) = Master::with_http().await;
     for path in ["/api/v1/unicorns", "/apis/none/v1", "/apis/apps/v9/deployments", "/nowhere"] {
