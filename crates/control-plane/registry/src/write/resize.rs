@@ -73,7 +73,8 @@ fn spec_errors(new: &PodSpec, old: &PodSpec) -> Vec<FieldError> {
         if pod::is_sidecar(old) {
             check_container(new, old, &path, &mut errors);
         } else if !semantic::same(new, old) {
-            let text = "resources for non-sidecar init containers are immutable";
+            let text = "resources for non-sidecar init containers are immutable \
+                (InPlacePodVerticalScalingInitContainers is not supported); replace the pod";
             errors.push(FieldError::forbidden(path, text));
         }
     }

@@ -195,7 +195,7 @@ fn validate_backend(backend: &IngressBackend, path: &str, errors: &mut Errors) {
         (None, Some(_)) => return,
         (Some(service), None) => service,
     };
-    errors.required_name(format!("{path}.service.name"), &service.name, names::dns1035_label);
+    errors.required_name(format!("{path}.service.name"), &service.name, names::service_name);
     let port = service.port.clone().unwrap_or_default();
     let name = port.name.as_deref().unwrap_or_default();
     match (name, port.number.unwrap_or(0)) {

@@ -49,6 +49,15 @@ fn ratcheted_rules() {
 }
 
 #[test]
+fn a_leading_digit_is_refused_by_the_name_of_the_feature() {
+    for (name, is_named) in [("1st", true), ("First", false)] {
+        let errors = wrong(with(service(json!({})), "/metadata/name", json!(name)));
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert_eq!(errors[0].contains("RelaxedServiceNameValidation"), is_named, "{errors:?}");
+    }
+}
+
+#[test]
 fn the_load_balancer_class_is_immutable() {
     let of = |class: &str| service(json!({"type": "LoadBalancer", "loadBalancerClass": class}));
     assert_eq!(wrong_update(of("a"), of("b")).len(), 1);
@@ -65,7 +74,8 @@ fn the_health_check_port_is_immutable() {
 
 #[test]
 fn ports_times_addresses_are_limited() {
-    let ports: Vec<_> = (1..=64).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+    let ports: Vec<_> =
+        (1..=64).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
     let with_ips = |count: u8| {
         let ips: Vec<_> = (1..=count).map(|host| format!("192.0.2.{host}")).collect();
         service(json!({"ports": ports, "externalIPs": ips}))

@@ -61,7 +61,7 @@ fn validate_name(kind: &Kind, meta: &ObjectMeta, errors: &mut Errors) {
 fn name_rule(kind: &Kind) -> fn(&str) -> Check {
     match (kind.group, kind.kind) {
         ("", "Namespace") => names::dns1123_label,
-        ("", "Service") => names::dns1035_label,
+        ("", "Service") => names::service_name,
         ("", "Event") | ("policy", "PodDisruptionBudget") | (crate::validation::rbac::GROUP, _) => {
             names::path_segment
         }

@@ -59,7 +59,7 @@ pub fn dns1123_subdomain(text: &str) -> Check {
     rule(text.split('.').all(|part| shape(part, alphanumeric_lower, b"-")), SUBDOMAIN_RULE)
 }
 
-/// A DNS-1035 label (names of Services): as a DNS-1123 label, but begins with a letter.
+/// A DNS-1035 label: as a DNS-1123 label, but begins with a letter.
 ///
 /// # Errors
 /// The rule, in words.
@@ -67,6 +67,15 @@ pub fn dns1035_label(text: &str) -> Check {
     length(text, LABEL_MAX)?;
     let letter = text.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
     rule(letter && shape(text, alphanumeric_lower, b"-"), DNS1035_RULE)
+}
+
+/// The name of a Service: a DNS-1035 label. Kubernetes 1.37 also allows a leading digit, but
+/// masters of 0.4 would refuse every update of such a Service after a rollback.
+pub(crate) fn service_name(text: &str) -> Check {
+    dns1035_label(text).map_err(|message| match dns1123_label(text) {
+        Ok(()) => format!("{message} (RelaxedServiceNameValidation is not supported)"),
+        Err(_) => message,
+    })
 }
 
 /// A name that may hold what a segment of a URL's path may hold: names of roles.
