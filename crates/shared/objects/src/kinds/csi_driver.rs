@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::CSIDriver;
 
 use crate::error::Errors;
 use crate::kind::{Typed, kind};
-use crate::validation::names;
+use crate::validation::{names, ratchet};
 
 const MAX_NAME_BYTES: usize = 63;
 const DEFAULT_FS_GROUP_POLICY: &str = "ReadWriteOnceWithFSType";
@@ -73,6 +73,10 @@ impl Typed for CSIDriver {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
+    }
+
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         let (new, old) = (&self.spec, &old.spec);
         if new.attach_required != old.attach_required {
@@ -97,6 +101,15 @@ impl Typed for CSIDriver {
             spec.requires_republish.unwrap_or(false).to_string(),
             spec.volume_lifecycle_modes.as_deref().unwrap_or_default().join(","),
         ]
+    }
+}
+
+fn validate_ratcheted(driver: &CSIDriver, errors: &mut Errors) {
+    let spec = &driver.spec;
+    if spec.service_account_token_in_secrets.is_some()
+        && spec.token_requests.as_ref().is_none_or(Vec::is_empty)
+    {
+        errors.forbidden("spec.serviceAccountTokenInSecrets", "may only be set with tokenRequests");
     }
 }
 

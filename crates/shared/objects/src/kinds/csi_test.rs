@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::kinds_test::{ready, with, wrong, wrong_update};
+use crate::kinds_test::{assert_ratcheted, ready, with, wrong, wrong_update};
 
 fn object(kind: &str, mut fields: Value) -> Value {
     fields["apiVersion"] = "storage.k8s.io/v1".into();
@@ -45,6 +45,14 @@ fn csi_driver_rules() {
     );
     assert!(may_change(&driver, "/spec/podInfoOnMount", json!(true)));
     assert!(!may_change(&driver, "/spec/attachRequired", json!(false)));
+}
+
+#[test]
+fn tokens_in_secrets_need_token_requests() {
+    let spec = json!({"serviceAccountTokenInSecrets": true, "tokenRequests": [{"audience": "a"}]});
+    let driver = object("CSIDriver", json!({"spec": spec}));
+    let without = with(driver, "/spec/tokenRequests", json!([]));
+    assert_ratcheted(without, "spec.serviceAccountTokenInSecrets");
 }
 
 #[test]
