@@ -55,6 +55,9 @@ pub(super) fn update(
         let cause = Some((TERMINATION_BY_NODE, message.to_owned()));
         put(&mut list, DISRUPTION_TARGET, "True", cause, input.now);
     }
+    for condition in &mut list {
+        condition.observed_generation = input.pod.metadata.generation;
+    }
     status.conditions = Some(list);
 }
 

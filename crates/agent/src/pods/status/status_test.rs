@@ -241,6 +241,7 @@ fn reports_observed_generation_and_host_ips() {
     object.metadata.generation = Some(3);
     let status = status(&object, &[], &WorkerState::default(), now());
     assert_eq!(status.observed_generation, Some(3));
+    assert_eq!(condition(&status, "Ready").observed_generation, Some(3));
     assert_eq!(status.host_ips, Some(vec![HostIP { ip: "127.0.1.1".to_owned() }]));
 }
 
