@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::kinds_test::{ready, with, wrong, wrong_update};
+use crate::kinds_test::{object_of, ready, with, wrong, wrong_update};
 use crate::{Kind, kinds};
 
 fn pod_template(policy: &str) -> Value {
@@ -40,6 +40,10 @@ fn job() -> Value {
     object("batch/v1", "Job", json!({"template": pod_template("Never")}))
 }
 
+fn indexed_job() -> Value {
+    with(job(), "/spec/completionMode", json!("Indexed"))
+}
+
 fn cron_job() -> Value {
     let spec = json!({"schedule": "*/5 * * * *",
         "jobTemplate": {"spec": {"template": pod_template("OnFailure")}}});
@@ -62,34 +66,19 @@ fn others() -> Vec<Value> {
     let budget = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}});
     let volume = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
         "hostPath": {"path": "/data"}});
-    let mut volume = object("v1", "PersistentVolume", volume);
-    volume["metadata"]["namespace"].take();
-    let bare = |api_version: &str, kind: &str| json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "web"}});
-    let mut class = bare("storage.k8s.io/v1", "StorageClass");
-    class["provisioner"] = json!("quorate.dev/docker-volume");
-    let mut priority = bare("scheduling.k8s.io/v1", "PriorityClass");
-    priority["value"] = json!(1000);
+    let class = json!({"provisioner": "quorate.dev/docker-volume"});
     let limits = json!({"limits": [{"type": "Container", "max": {"cpu": "1"}}]});
-    let mut endpoints = bare("v1", "Endpoints");
-    endpoints["metadata"]["namespace"] = json!("default");
     let subset = json!({"addresses": [{"ip": "10.0.0.1"}], "ports": [{"port": 80}]});
-    endpoints["subsets"] = json!([subset]);
-    let mut account = bare("v1", "ServiceAccount");
-    account["metadata"]["namespace"] = json!("default");
-    let mut revision = bare("apps/v1", "ControllerRevision");
-    revision["metadata"]["namespace"] = json!("default");
-    revision["revision"] = json!(1);
-    revision["data"] = json!({});
     vec![
         object("policy/v1", "PodDisruptionBudget", budget),
         object("v1", "ResourceQuota", json!({"hard": {"pods": "10", "limits.cpu": "4"}})),
         object("v1", "LimitRange", limits),
-        volume,
-        class,
-        priority,
-        endpoints,
-        account,
-        revision,
+        object_of(&kinds::PERSISTENT_VOLUME, json!({"spec": volume})),
+        object_of(&kinds::STORAGE_CLASS, class),
+        object_of(&kinds::PRIORITY_CLASS, json!({"value": 1000})),
+        object_of(&kinds::ENDPOINTS, json!({"subsets": [subset]})),
+        object_of(&kinds::SERVICE_ACCOUNT, json!({})),
+        object_of(&kinds::CONTROLLER_REVISION, json!({"revision": 1, "data": {}})),
     ]
 }
 
@@ -164,11 +153,7 @@ fn rules_speak_kubernetes() {
              \"OnFailure\", \"Never\"",
         ),
         (
-            with(
-                with(job(), "/spec/completionMode", json!("Indexed")),
-                "/spec/parallelism",
-                json!(2),
-            ),
+            with(indexed_job(), "/spec/parallelism", json!(2)),
             "spec.completions: Required value: when completion mode is Indexed",
         ),
         (
@@ -212,8 +197,7 @@ fn rules_speak_kubernetes() {
 #[test]
 fn success_policies() {
     let succeeds = |policy: Value| {
-        let indexed = with(job(), "/spec/completionMode", json!("Indexed"));
-        with(with(indexed, "/spec/completions", json!(3)), "/spec/successPolicy", policy)
+        with(with(indexed_job(), "/spec/completions", json!(3)), "/spec/successPolicy", policy)
     };
     let fine = json!({"rules": [{"succeededIndexes": "0-1", "succeededCount": 2}]});
     assert_eq!(wrong(ready(succeeds(fine))), Vec::<String>::new());

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::Schema;
-use crate::error::Errors;
+use crate::error::{Errors, FieldError};
 
 fn schema() -> Schema {
     Schema::new(json!({
@@ -38,11 +38,15 @@ fn schema() -> Schema {
     }))
 }
 
-fn wrong(spec: Value) -> Vec<String> {
+fn validate(schema: &Schema, object: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
+    schema.validate(object, &mut errors);
+    errors.0
+}
+
+fn wrong(spec: Value) -> Vec<String> {
     let object = json!({"apiVersion": "a/v1", "kind": "K", "metadata": {}, "spec": spec});
-    schema().validate(&object, &mut errors);
-    errors.0.iter().map(ToString::to_string).collect()
+    validate(&schema(), &object).iter().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -182,15 +186,13 @@ fn the_work_of_one_validation_is_limited() {
         (json!({"not": {"pattern": "(a|b){5000}c"}}), json!("ab".repeat(100_000))),
         (json!({"items": {"allOf": alternatives}}), json!(vec!["a".repeat(1000); 1000])),
     ] {
-        let mut errors = Errors::default();
-        of_spec(schema).validate(&json!({"spec": spec}), &mut errors);
-        let [error] = errors.0.as_slice() else { panic!("{} errors", errors.0.len()) };
+        let errors = validate(&of_spec(schema), &json!({"spec": spec}));
+        let [error] = errors.as_slice() else { panic!("{} errors", errors.len()) };
         assert!(error.message.starts_with("validation against the schema takes more than"));
     }
-    let mut errors = Errors::default();
     let wrong = json!({"spec": vec![1; 10_000]});
-    of_spec(json!({"items": {"type": "string"}})).validate(&wrong, &mut errors);
-    assert_eq!(errors.0.len(), crate::error::MAX_ERRORS);
+    let errors = validate(&of_spec(json!({"items": {"type": "string"}})), &wrong);
+    assert_eq!(errors.len(), crate::error::MAX_ERRORS);
 }
 
 #[test]
@@ -201,9 +203,7 @@ fn large_ordinary_objects_are_validated() {
         (json!({"items": {"pattern": host}}), json!(vec!["web.shop.example.com"; 10_000])),
         (json!({"pattern": base64}), json!("aGVs".repeat(300_000))),
     ] {
-        let mut errors = Errors::default();
-        of_spec(schema).validate(&json!({"spec": spec}), &mut errors);
-        assert_eq!(errors.0, []);
+        assert_eq!(validate(&of_spec(schema), &json!({"spec": spec})), []);
     }
 }
 
@@ -236,9 +236,7 @@ fn embedded_resources_keep_their_metadata_and_need_a_kind() {
     let mut object = json!({"spec": {"apiVersion": "v1", "metadata": {"name": "a"}, "x": 1}});
     schema.prune(&mut object);
     assert_eq!(object, json!({"spec": {"apiVersion": "v1", "metadata": {"name": "a"}}}));
-    let mut errors = Errors::default();
-    schema.validate(&object, &mut errors);
-    assert_eq!(errors.0[0].path, "spec.kind");
+    assert_eq!(validate(&schema, &object)[0].path, "spec.kind");
 }
 
 #[test]
@@ -290,7 +288,5 @@ fn embedded_metadata_keeps_no_nulls() {
     let mut object = json!({"spec": {"apiVersion": "v1", "kind": "Pod", "metadata": metadata}});
     schema.prune(&mut object);
     assert_eq!(object["spec"]["metadata"], json!({"annotations": {"a": ""}}));
-    let mut errors = Errors::default();
-    schema.validate(&object, &mut errors);
-    assert_eq!(errors.0, []);
+    assert_eq!(validate(&schema, &object), []);
 }

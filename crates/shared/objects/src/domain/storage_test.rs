@@ -20,6 +20,10 @@ fn class(provisioner: &str) -> StorageClass {
     .unwrap()
 }
 
+fn class_with(parameters: Value) -> StorageClass {
+    StorageClass { parameters: serde_json::from_value(parameters).unwrap(), ..class(PROVISIONER) }
+}
+
 #[test]
 fn a_provisioned_volume_suits_its_claim_and_stays_on_its_node() {
     let claim = claim(|_| {});
@@ -124,11 +128,7 @@ fn the_newest_default_class_counts() {
 
 #[test]
 fn a_shared_class_makes_volumes_without_node_affinity() {
-    let with = |parameters: Value| StorageClass {
-        parameters: serde_json::from_value(parameters).unwrap(),
-        ..class(PROVISIONER)
-    };
-    let shared = with(json!({"driver": "plugin", "option.size": "1", "shared": "true"}));
+    let shared = class_with(json!({"driver": "plugin", "option.size": "1", "shared": "true"}));
     assert!(parameter_errors(&shared).is_empty());
     let many = claim(|object| object["spec"]["accessModes"] = json!(["ReadWriteMany"]));
     assert_eq!(unprovisionable_reason(&many, &shared), None);
@@ -140,10 +140,10 @@ fn a_shared_class_makes_volumes_without_node_affinity() {
     assert_eq!(driver_of(&volume), VolumeDriver { name, options, shared: true });
     volume.metadata.annotations = Some(BTreeMap::from([(CLEANUP_NODE.into(), "n2".into())]));
     assert_eq!(docker_volume(&volume).unwrap().node, "n2");
-    let pinned = with(json!({"driver": "plugin"}));
+    let pinned = class_with(json!({"driver": "plugin"}));
     assert!(node_affinity(&provision(&claim(|_| {}), &pinned, "n1")).is_some());
     for wrong in [json!({"type": "ssd"}), json!({"shared": "true"}), json!({"shared": "yes"})] {
-        let wrong = with(wrong);
+        let wrong = class_with(wrong);
         assert_eq!(parameter_errors(&wrong).len(), 1);
         assert!(unprovisionable_reason(&many, &wrong).is_some());
     }
@@ -155,10 +155,7 @@ fn subdirectory_class_gives_each_pvc_its_own_device() {
         let mut parameters = json!({"shared": "true", "subdirectory": "true",
             "option.type": "nfs", "option.device": ":/"});
         parameters.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
-        StorageClass {
-            parameters: serde_json::from_value(parameters).unwrap(),
-            ..class(PROVISIONER)
-        }
+        class_with(parameters)
     };
     assert!(parameter_errors(&with(json!({}))).is_empty());
     let mut volume = provision(&claim(|_| {}), &with(json!({})), "n1");

@@ -35,13 +35,8 @@ fn summary(claims: &[PersistentVolumeClaim], volume: Value, annotations: Value) 
     let volume: PersistentVolume = serde_json::from_value(volume).unwrap();
     let namespace = json!({"metadata": {"name": "shop", "annotations": annotations}});
     let namespace: Namespace = serde_json::from_value(namespace).unwrap();
-    Summary::of(&assess(
-        claims,
-        [&volume],
-        [&namespace],
-        Record::copy_in,
-        Timestamp::from_second(NOW).unwrap(),
-    ))
+    let now = Timestamp::from_second(NOW).unwrap();
+    Summary::of(&assess(claims, [&volume], [&namespace], Record::copy_in, now))
 }
 
 #[test]
@@ -165,22 +160,13 @@ fn only_a_restorable_copy_of_the_present_volume_counts() {
     Record { uid: "empty-run".into(), last_success: Some(backup(1).time), ..Record::default() }
         .store(&mut empty_run);
     let lineage = Some(volume_backup::Lineage::starting_at("another volume"));
+    let backups = vec![volume_backup::Backup { lineage, ..backup(1) }];
+    let damaged = Record { verify_error: Some("bad pack".into()), ..Record::default() };
     let claims = [
         empty_run,
         claim("pin", json!({PINNED_PATH: "/srv"})),
-        recorded(
-            "other",
-            1,
-            Record {
-                backups: vec![volume_backup::Backup { lineage, ..backup(1) }],
-                ..Record::default()
-            },
-        ),
-        recorded(
-            "damaged",
-            1,
-            Record { verify_error: Some("bad pack".into()), ..Record::default() },
-        ),
+        recorded("other", 1, Record { backups, ..Record::default() }),
+        recorded("damaged", 1, damaged),
         recorded("unseen", 1, Record { check_error: Some("denied".into()), ..Record::default() }),
     ];
     let found = summary(&claims, docker(), json!({}));

@@ -5,17 +5,10 @@ use super::KIND;
 use crate::kinds_test::{object_of, ready, with, wrong, wrong_update};
 
 fn ingress() -> Value {
-    json!({
-        "apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {
-            "ingressClassName": "nginx",
-            "rules": [{"host": "*.example.com", "http": {"paths": [{
-                "path": "/", "pathType": "Prefix",
-                "backend": {"service": {"name": "web", "port": {"number": 80}}},
-            }]}}],
-        },
-    })
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let path = json!({"path": "/", "pathType": "Prefix", "backend": backend});
+    let rule = json!({"host": "*.example.com", "http": {"paths": [path]}});
+    object_of(&KIND, json!({"spec": {"ingressClassName": "nginx", "rules": [rule]}}))
 }
 
 const PATH: &str = "/spec/rules/0/http/paths/0";
@@ -60,12 +53,7 @@ fn rules() {
 
 #[test]
 fn ratcheted_rules_spare_stored_objects() {
-    let class = |spec: Value| {
-        json!({
-            "apiVersion": "networking.k8s.io/v1", "kind": "IngressClass",
-            "metadata": {"name": "main"}, "spec": spec,
-        })
-    };
+    let class = |spec: Value| object_of(&crate::kinds::INGRESS_CLASS, json!({"spec": spec}));
     let parameters = json!({"kind": "Settings", "name": "a", "namespace": "default"});
     let resource = json!({"resource": {"kind": "Bucket", "name": "a/b"}});
     let annotation = json!({"kubernetes.io/ingress.class": "other"});

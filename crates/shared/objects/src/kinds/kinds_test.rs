@@ -6,33 +6,19 @@ use crate::kinds;
 use crate::{FieldValidation, Invalid, Kind, Typed, decode, decode_complete, decode_with};
 
 fn pod() -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {"containers": [{"name": "web", "image": "web:1"}]},
-    })
+    object_of(&kinds::POD, json!({"spec": {"containers": [{"name": "web", "image": "web:1"}]}}))
 }
 
 pub(crate) fn deployment() -> Value {
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {
-            "selector": {"matchLabels": {"app": "web"}},
-            "template": {
-                "metadata": {"labels": {"app": "web"}},
-                "spec": {"containers": [{"name": "web", "image": "web"}]},
-            },
-        },
-    })
+    let template = json!({"metadata": {"labels": {"app": "web"}},
+                          "spec": {"containers": [{"name": "web", "image": "web"}]}});
+    let spec = json!({"selector": {"matchLabels": {"app": "web"}}, "template": template});
+    object_of(&kinds::DEPLOYMENT, json!({"spec": spec}))
 }
 
 fn service() -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Service",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]},
-    })
+    let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
+    object_of(&kinds::SERVICE, json!({"spec": spec}))
 }
 
 fn kind(value: &Value) -> &'static Kind {
@@ -51,18 +37,16 @@ pub(crate) fn ready(value: Value) -> Value {
 /// The texts of all errors of a new object.
 pub(crate) fn wrong(value: Value) -> Vec<String> {
     let value = ready(value);
-    match kind(&value).validate(&value) {
-        Ok(()) => Vec::new(),
-        Err(invalid) => invalid.errors.iter().map(ToString::to_string).collect(),
-    }
+    messages(kind(&value).validate(&value))
 }
 
 pub(crate) fn wrong_update(new: Value, old: Value) -> Vec<String> {
     let (new, old) = (ready(new), ready(old));
-    match kind(&new).validate_update(&new, &old) {
-        Ok(()) => Vec::new(),
-        Err(invalid) => invalid.errors.iter().map(ToString::to_string).collect(),
-    }
+    messages(kind(&new).validate_update(&new, &old))
+}
+
+fn messages(result: Result<(), Invalid>) -> Vec<String> {
+    result.err().iter().flat_map(|invalid| &invalid.errors).map(ToString::to_string).collect()
 }
 
 fn undecodable(value: Value) -> String {
@@ -227,17 +211,6 @@ fn defaults_are_kubernetes() {
     assert_eq!(service["spec"]["ports"][0]["targetPort"], 80);
     let unset = ready(with(self::service(), "/spec/ports/0/targetPort", json!(0)));
     assert_eq!(unset["spec"]["ports"][0]["targetPort"], 80);
-    for (image, policy) in [
-        ("web", "Always"),
-        ("web:latest", "Always"),
-        ("web:1", "IfNotPresent"),
-        ("host:5000/web", "Always"),
-        ("host:5000/web:1", "IfNotPresent"),
-        ("web@sha256:00", "IfNotPresent"),
-    ] {
-        let pod = ready(with(pod(), "/spec/containers/0/image", json!(image)));
-        assert_eq!(pod["spec"]["containers"][0]["imagePullPolicy"], policy, "{image}");
-    }
 }
 
 #[test]
@@ -253,6 +226,8 @@ fn a_volume_without_a_source_is_an_empty_directory() {
 
 #[test]
 fn validation_speaks_kubernetes() {
+    let mounts = json!([{"name": "v", "mountPath": "/v"}]);
+    let twins = json!([{"name": "a", "image": "i"}, {"name": "a", "image": "i"}]);
     for (value, want) in [
         (
             with(deployment(), "/spec/replicas", json!(-1)),
@@ -274,22 +249,10 @@ fn validation_speaks_kubernetes() {
              and 65535, inclusive",
         ),
         (
-            with(
-                pod(),
-                "/spec/containers/0/volumeMounts",
-                json!([{"name": "v", "mountPath": "/v"}]),
-            ),
+            with(pod(), "/spec/containers/0/volumeMounts", mounts),
             "spec.containers[0].volumeMounts[0].name: Not found: \"v\"",
         ),
-        (
-            with(
-                pod(),
-                "/spec/containers",
-                json!([
-                {"name": "a", "image": "i"}, {"name": "a", "image": "i"}]),
-            ),
-            "spec.containers[1].name: Duplicate value: \"a\"",
-        ),
+        (with(pod(), "/spec/containers", twins), "spec.containers[1].name: Duplicate value: \"a\""),
         (
             with(deployment(), "/spec/template/metadata/labels", json!({"app": "other"})),
             "spec.template.metadata.labels: Invalid value: {\"app\":\"other\"}: `selector` does \
@@ -462,11 +425,8 @@ fn what_pods_ask_for() {
 /// Whoever gives up a lease leaves it without a holder.
 #[test]
 fn leases_may_have_no_holder() {
-    let lease = json!({
-        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {"holderIdentity": "", "leaseDurationSeconds": 1},
-    });
+    let spec = json!({"holderIdentity": "", "leaseDurationSeconds": 1});
+    let lease = object_of(&kinds::LEASE, json!({"spec": spec}));
     assert_eq!(wrong(lease.clone()), Vec::<String>::new());
     let by = |strategy: &str| wrong(with(lease.clone(), "/spec/strategy", json!(strategy)));
     for strategy in ["OldestEmulationVersion", "example.com/Newest"] {

@@ -39,8 +39,8 @@ fn rules() {
              \"Ingress\"",
         ),
         (
-            "/spec/ingress/0/from/0",
-            json!({}),
+            "/spec/ingress/0/from",
+            json!([{}]),
             "spec.ingress[0].from[0]: Required value: must specify a peer",
         ),
         (
@@ -56,16 +56,7 @@ fn rules() {
              to `port`",
         ),
     ] {
-        let value = match pointer.rsplit_once('/') {
-            // An item of a list is replaced as a whole.
-            Some((_, "0")) => {
-                let mut policy = policy();
-                *policy.pointer_mut(pointer).unwrap() = value;
-                policy
-            }
-            _ => with(policy(), pointer, value),
-        };
-        assert_eq!(wrong(value), [want]);
+        assert_eq!(wrong(with(policy(), pointer, value)), [want]);
     }
 }
 

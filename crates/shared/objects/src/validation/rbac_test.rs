@@ -70,10 +70,8 @@ fn subjects_of_bindings() {
     let other = with(user.clone(), "/roleRef/name", json!("other"));
     let errors = wrong_update(other, user);
     assert!(errors[0].ends_with("cannot change roleRef"), "{errors:?}");
-    let row = kinds::ROLE_BINDING.row(
-        &ready(binding(json!({"kind": "ServiceAccount", "name": "robot", "namespace": "ci"}))),
-        Timestamp::UNIX_EPOCH,
-    );
+    let robot = binding(json!({"kind": "ServiceAccount", "name": "robot", "namespace": "ci"}));
+    let row = kinds::ROLE_BINDING.row(&ready(robot), Timestamp::UNIX_EPOCH);
     assert_eq!(row[1], "Role/system:reader");
     assert_eq!(row[5], "ci/robot");
 }

@@ -253,10 +253,9 @@ fn a_stored_pod_on_the_host_network_gets_its_host_ports() {
 
 #[test]
 fn only_latest_images_are_always_pulled() {
-    for (images, policy) in [
-        (["web", "web:latest", "host:5000/a/web", "Example.com/web"], "Always"),
-        (["web:1", "host:5000/web:1", "web:latest@sha256:00", "Bad_Name!"], "IfNotPresent"),
-    ] {
+    let latest = ["web", "web:latest", "host:5000/web", "host:5000/a/web", "Example.com/web"];
+    let pinned = ["web:1", "host:5000/web:1", "web@sha256:00", "web:latest@sha256:00", "Bad_Name!"];
+    for (images, policy) in [(latest, "Always"), (pinned, "IfNotPresent")] {
         for image in images {
             let value = ready(pod(spec(&json!({"image": image}), &json!({}))));
             assert_eq!(value["spec"]["containers"][0]["imagePullPolicy"], policy, "{image}");
