@@ -132,9 +132,7 @@ impl fmt::Display for FieldError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             FieldErrorKind::UnknownField => write!(f, "unknown field \"{}\"", self.path),
-            FieldErrorKind::DuplicateField => {
-                write!(f, "duplicate field \"{}\"", self.path)
-            }
+            FieldErrorKind::DuplicateField => write!(f, "duplicate field \"{}\"", self.path),
             _ if self.path.is_empty() => f.write_str(&self.description()),
             _ => write!(f, "{}: {}", self.path, self.description()),
         }
@@ -231,6 +229,13 @@ impl Errors {
     /// The value occurs twice.
     pub fn duplicate(&mut self, path: impl Into<String>, value: impl serde::Serialize) {
         self.push(FieldError::duplicate(path, value));
+    }
+
+    /// The value must not be empty.
+    pub(crate) fn not_empty(&mut self, path: impl Into<String>, value: &str) {
+        if value.is_empty() {
+            self.required(path, "");
+        }
     }
 
     /// The value must not be empty, and must satisfy `rule`.

@@ -130,8 +130,7 @@ impl SchemaChecker<'_> {
             self.errors.invalid(format!("{place}.type"), &schema["type"], text);
         }
         if schema["type"] == "array" && !schema["items"].is_object() {
-            let text = "must be specified";
-            self.errors.required(format!("{place}.items"), text);
+            self.errors.required(format!("{place}.items"), "must be specified");
         }
         if is_set(&schema["properties"]) && schema["additionalProperties"].is_object() {
             let text = "additionalProperties and properties are mutual exclusive";
@@ -157,12 +156,10 @@ impl SchemaChecker<'_> {
         let path = format!("{place}.x-kubernetes-list-map-keys");
         match keys {
             None if is_map => {
-                let text = "must not be empty if x-kubernetes-list-type is map";
-                self.errors.required(path, text);
+                self.errors.required(path, "must not be empty if x-kubernetes-list-type is map");
             }
             Some(_) if !is_map => {
-                let text = "must be empty if x-kubernetes-list-type is not map";
-                self.errors.forbidden(path, text);
+                self.errors.forbidden(path, "must be empty if x-kubernetes-list-type is not map");
             }
             _ => {}
         }
@@ -171,8 +168,7 @@ impl SchemaChecker<'_> {
             let known = &items["properties"][key];
             let path = format!("{place}.x-kubernetes-list-map-keys[{index}]");
             if !known.is_object() {
-                let text = "must be the name of a property of the items";
-                self.errors.invalid(path, key, text);
+                self.errors.invalid(path, key, "must be the name of a property of the items");
             } else if known["type"] == "array" || known["type"] == "object" {
                 self.errors.invalid(path, key, "the property must be a scalar");
             } else if known.get("default").is_none()

@@ -83,9 +83,7 @@ fn validate_backend(spec: &APIServiceSpec, errors: &mut Errors) {
         return;
     };
     for (field, value) in [("namespace", &service.namespace), ("name", &service.name)] {
-        if value.as_deref().is_none_or(str::is_empty) {
-            errors.required(format!("spec.service.{field}"), "");
-        }
+        errors.not_empty(format!("spec.service.{field}"), value.as_deref().unwrap_or_default());
     }
     if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {
         errors.invalid("spec.service.port", port, "must be between 1 and 65535, inclusive");

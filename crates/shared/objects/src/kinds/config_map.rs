@@ -34,8 +34,7 @@ impl Typed for ConfigMap {
         let unchanged = self.data.iter().flatten().eq(old.data.iter().flatten())
             && self.binary_data.iter().flatten().eq(old.binary_data.iter().flatten());
         if self.immutable != Some(true) || !unchanged {
-            let text = "field is immutable when `immutable` is set";
-            errors.forbidden("data", text);
+            errors.forbidden("data", "field is immutable when `immutable` is set");
         }
     }
 

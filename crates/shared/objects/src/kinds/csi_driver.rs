@@ -116,9 +116,5 @@ fn validate_ratcheted(driver: &CSIDriver, errors: &mut Errors) {
 /// Checks a field that names a CSI driver. Unlike an object's name, it may have capitals.
 pub(super) fn validate_driver_name(name: &str, path: &str, errors: &mut Errors) {
     errors.max_bytes(path, name.len(), MAX_NAME_BYTES);
-    if name.is_empty() {
-        errors.required(path, "");
-    } else if let Err(message) = names::dns1123_subdomain(&name.to_ascii_lowercase()) {
-        errors.invalid(path, name, message);
-    }
+    errors.required_name(path, name, |name| names::dns1123_subdomain(&name.to_ascii_lowercase()));
 }

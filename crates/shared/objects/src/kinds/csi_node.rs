@@ -53,9 +53,7 @@ impl Typed for CSINode {
 fn validate_driver(driver: &CSINodeDriver, path: &str, errors: &mut Errors) {
     let at = |field: &str| format!("{path}.{field}");
     validate_driver_name(&driver.name, &at("name"), errors);
-    if driver.node_id.is_empty() {
-        errors.required(at("nodeID"), "");
-    }
+    errors.not_empty(at("nodeID"), &driver.node_id);
     errors.max_bytes(at("nodeID"), driver.node_id.len(), MAX_NODE_ID_BYTES);
     let count = driver.allocatable.as_ref().and_then(|allocatable| allocatable.count);
     errors.non_negative(at("allocatable.count"), count.map(i64::from));

@@ -81,16 +81,14 @@ impl Typed for CustomResourceDefinition {
         }
         errors.one_of("spec.scope", Some(&spec.scope), &["Cluster", "Namespaced"]);
         if spec.preserve_unknown_fields == Some(true) {
-            let text = "must be false";
-            errors.invalid("spec.preserveUnknownFields", true, text);
+            errors.invalid("spec.preserveUnknownFields", true, "must be false");
         }
         let strategy = spec.conversion.as_ref().map(|conversion| conversion.strategy.as_str());
         errors.one_of("spec.conversion.strategy", strategy, &["None", "Webhook"]);
         let want = format!("{}.{}", spec.names.plural, spec.group);
         let name = self.metadata.name.as_deref().unwrap_or_default();
         if name != want {
-            let text = "must be spec.names.plural+\".\"+spec.group";
-            errors.invalid("metadata.name", name, text);
+            errors.invalid("metadata.name", name, "must be spec.names.plural+\".\"+spec.group");
         }
         validate_names(&spec.names, errors);
         validate_versions(&spec.versions, errors);
@@ -140,8 +138,7 @@ fn validate_conversion(definition: &CustomResourceDefinition, errors: &mut Error
         if conversion.webhook.as_ref().is_some_and(|hook| {
             hook.client_config.is_some() || !hook.conversion_review_versions.is_empty()
         }) {
-            let text = "should not be set when strategy is not set to Webhook";
-            errors.forbidden(path, text);
+            errors.forbidden(path, "should not be set when strategy is not set to Webhook");
         }
         return;
     }
@@ -256,11 +253,7 @@ fn validate_names(given: &CustomResourceDefinitionNames, errors: &mut Errors) {
     ] {
         let path = format!("spec.names.{field}");
         let text = text.map(String::as_str).unwrap_or_default();
-        if text.is_empty() {
-            errors.required(path, "");
-        } else if let Err(message) = names::dns1035_label(&text.to_lowercase()) {
-            errors.invalid(path, text, message);
-        }
+        errors.required_name(path, text, |text| names::dns1035_label(&text.to_lowercase()));
     }
     if given.plural != given.plural.to_lowercase() {
         errors.invalid("spec.names.plural", &given.plural, "must be lower case");
@@ -311,9 +304,7 @@ fn validate_schemas(versions: &[CustomResourceDefinitionVersion], errors: &mut E
 fn validate_columns(version: &CustomResourceDefinitionVersion, path: &str, errors: &mut Errors) {
     for (at, column) in version.additional_printer_columns.iter().flatten().enumerate() {
         let place = format!("{path}.additionalPrinterColumns[{at}]");
-        if column.name.is_empty() {
-            errors.required(format!("{place}.name"), "");
-        }
+        errors.not_empty(format!("{place}.name"), &column.name);
         errors.one_of(
             format!("{place}.type"),
             Some(&column.type_),

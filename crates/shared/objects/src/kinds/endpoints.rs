@@ -111,11 +111,8 @@ pub(super) fn validate_port_identity(
     path: &str,
     errors: &mut Errors,
 ) {
-    errors.check(
-        format!("{path}.name"),
-        name.filter(|name| !name.is_empty()),
-        names::dns1123_label,
-    );
+    let name = name.filter(|name| !name.is_empty());
+    errors.check(format!("{path}.name"), name, names::dns1123_label);
     errors.one_of(format!("{path}.protocol"), protocol, &["SCTP", "TCP", "UDP"]);
 }
 

@@ -69,9 +69,7 @@ impl Typed for HorizontalPodAutoscaler {
         for (field, value) in
             [("kind", &spec.scale_target_ref.kind), ("name", &spec.scale_target_ref.name)]
         {
-            if value.is_empty() {
-                errors.required(format!("spec.scaleTargetRef.{field}"), "");
-            }
+            errors.not_empty(format!("spec.scaleTargetRef.{field}"), value);
         }
         for (index, metric) in spec.metrics.iter().flatten().enumerate() {
             validate_metric(metric, &format!("spec.metrics[{index}]"), errors);
@@ -233,9 +231,7 @@ fn names_of<'a>(metric: &'a MetricSpec, field: &str) -> Vec<(&'static str, &'a s
 
 fn validate_target(target: &MetricTarget, source: &str, path: &str, errors: &mut Errors) {
     let known = ["AverageValue", "Utilization", "Value"];
-    if !known.contains(&target.type_.as_str()) {
-        errors.push(FieldError::not_supported(format!("{path}.type"), &target.type_, &known));
-    }
+    errors.one_of(format!("{path}.type"), Some(&target.type_), &known);
     // Resource metrics do not use `value`, and stored ones may hold any.
     let value = target.value.as_ref().filter(|_| matches!(source, "pods" | "object" | "external"));
     for (field, quantity) in [("value", value), ("averageValue", target.average_value.as_ref())] {

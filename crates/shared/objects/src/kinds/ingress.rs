@@ -174,8 +174,7 @@ fn validate_path(one: &HTTPIngressPath, path: &str, errors: &mut Errors) {
     } else if strict {
         for part in ["//", "/./", "/../", "%2f", "%2F"] {
             if text.contains(part) {
-                let message = format!("must not contain '{part}'");
-                errors.invalid(format!("{path}.path"), text, message);
+                errors.invalid(format!("{path}.path"), text, format!("must not contain '{part}'"));
             }
         }
     }

@@ -22,11 +22,7 @@ impl Typed for IPAddress {
         errors.check(at("group"), names::non_empty(&parent.group), names::dns1123_subdomain);
         errors.check(at("namespace"), names::non_empty(&parent.namespace), names::path_segment);
         for (field, value) in [("resource", &parent.resource), ("name", &parent.name)] {
-            if value.is_empty() {
-                errors.required(at(field), "");
-            } else {
-                errors.check(at(field), Some(value.as_str()), names::path_segment);
-            }
+            errors.required_name(at(field), value, names::path_segment);
         }
     }
 

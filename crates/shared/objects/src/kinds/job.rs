@@ -74,8 +74,7 @@ impl Typed for Job {
             let mut labels = BTreeMap::new();
             labels.insert(job::CONTROLLER_UID.to_owned(), uid.to_owned());
             if !own.is_some_and(|own| own.matches(&labels)) {
-                let text = "`selector` not auto-generated";
-                errors.invalid("spec.selector", selector, text);
+                errors.invalid("spec.selector", selector, "`selector` not auto-generated");
             }
         }
     }
@@ -313,8 +312,7 @@ fn validate_failure_policy(
             errors.invalid(format!("{path}.values"), "", "at least one value is required");
         }
         if codes.operator == "In" && codes.values.contains(&0) {
-            let text = "must not be 0 for the In operator";
-            errors.invalid(format!("{path}.values"), 0, text);
+            errors.invalid(format!("{path}.values"), 0, "must not be 0 for the In operator");
         }
     }
 }
@@ -347,8 +345,7 @@ fn validate_success_policy(
             let path = format!("{path}.succeededIndexes");
             match job::count_indexes(indexes, completions) {
                 _ if indexes.len() > TEXT_MAX => {
-                    let text = format!("may not be more than {TEXT_MAX} bytes");
-                    errors.invalid(path, "", text);
+                    errors.invalid(path, "", format!("may not be more than {TEXT_MAX} bytes"));
                 }
                 Ok(total) => most = (total, "indexes in the specified succeededIndexes field"),
                 Err(what) => {

@@ -25,8 +25,7 @@ impl Typed for Lease {
                 errors.invalid("spec.strategy", strategy, message);
             }
         } else if spec.preferred_holder.as_deref().is_some_and(|holder| !holder.is_empty()) {
-            let text = "must be empty when strategy is not set";
-            errors.forbidden("spec.preferredHolder", text);
+            errors.forbidden("spec.preferredHolder", "must be empty when strategy is not set");
         }
     }
 

@@ -81,8 +81,7 @@ impl Typed for PersistentVolume {
         errors.immutable("spec.volumeMode", &new.volume_mode, &old.volume_mode);
         if old.volume_attributes_class_name.is_some() && new.volume_attributes_class_name.is_none()
         {
-            let text = "may not be removed once set";
-            errors.forbidden("spec.volumeAttributesClassName", text);
+            errors.forbidden("spec.volumeAttributesClassName", "may not be removed once set");
         }
         if old.node_affinity.is_some() {
             errors.immutable("spec.nodeAffinity", &new.node_affinity, &old.node_affinity);
@@ -161,8 +160,7 @@ fn validate_source(volume: &PersistentVolume, errors: &mut Errors) {
         errors.required("spec", "must specify a volume type");
     }
     for name in sources.keys().skip(1) {
-        let text = "may not specify more than 1 volume type";
-        errors.forbidden(format!("spec.{name}"), text);
+        errors.forbidden(format!("spec.{name}"), "may not specify more than 1 volume type");
     }
     for (source, field) in REQUIRED_FIELDS {
         let value = sources.get(source).map(|set| &set[field]);

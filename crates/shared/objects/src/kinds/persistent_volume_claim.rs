@@ -138,9 +138,7 @@ fn validate_ratcheted(claim: &PersistentVolumeClaim, errors: &mut Errors) {
     mirror_data_source(&mut spec);
     let Some(source) = &spec.data_source_ref else { return };
     for (field, value) in [("kind", &source.kind), ("name", &source.name)] {
-        if value.is_empty() {
-            errors.required(format!("spec.dataSourceRef.{field}"), "");
-        }
+        errors.not_empty(format!("spec.dataSourceRef.{field}"), value);
     }
     let group = names::non_empty(&source.api_group);
     errors.check("spec.dataSourceRef.apiGroup", group, names::dns1123_subdomain);
@@ -211,8 +209,7 @@ pub(super) fn validate_modes(modes: &[String], path: &str, errors: &mut Errors) 
         errors.one_of(path, Some(mode), &MODES);
     }
     if modes.len() > 1 && modes.iter().any(|mode| mode == "ReadWriteOncePod") {
-        let text = "may not use ReadWriteOncePod with other access modes";
-        errors.forbidden(path, text);
+        errors.forbidden(path, "may not use ReadWriteOncePod with other access modes");
     }
 }
 

@@ -30,8 +30,7 @@ impl Typed for PodDisruptionBudget {
     fn validate(&self, errors: &mut Errors) {
         let Some(spec) = &self.spec else { return };
         if spec.min_available.is_some() && spec.max_unavailable.is_some() {
-            let text = "minAvailable and maxUnavailable cannot be both set";
-            errors.invalid("spec", "", text);
+            errors.invalid("spec", "", "minAvailable and maxUnavailable cannot be both set");
         }
         pod_spec::validate_amount(spec.min_available.as_ref(), "spec.minAvailable", errors);
         pod_spec::validate_amount(spec.max_unavailable.as_ref(), "spec.maxUnavailable", errors);

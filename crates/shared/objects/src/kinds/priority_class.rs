@@ -47,8 +47,7 @@ impl Typed for PriorityClass {
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         if self.value.unwrap_or(0) != old.value.unwrap_or(0) {
-            let text = "may not be changed in an update";
-            errors.forbidden("value", text);
+            errors.forbidden("value", "may not be changed in an update");
         }
         errors.immutable("preemptionPolicy", &self.preemption_policy, &old.preemption_policy);
     }

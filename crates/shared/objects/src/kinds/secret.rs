@@ -46,8 +46,7 @@ impl Typed for Secret {
         }
         if self.immutable != Some(true) || !self.data.iter().flatten().eq(old.data.iter().flatten())
         {
-            let text = "field is immutable when `immutable` is set";
-            errors.forbidden("data", text);
+            errors.forbidden("data", "field is immutable when `immutable` is set");
         }
     }
 

@@ -89,8 +89,7 @@ impl Typed for Service {
             errors.required("spec.externalName", "");
         }
         if external && spec.cluster_ip.as_deref().is_some_and(|address| !address.is_empty()) {
-            let text = "may not be set for ExternalName services";
-            errors.forbidden("spec.clusterIPs", text);
+            errors.forbidden("spec.clusterIPs", "may not be set for ExternalName services");
         }
         if let Some(address) =
             spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty() && *ip != "None")

@@ -128,8 +128,7 @@ fn validate_strategy(strategy: Option<&StatefulSetUpdateStrategy>, errors: &mut 
     let Some(rolling) = &strategy.rolling_update else { return };
     let path = "spec.updateStrategy.rollingUpdate";
     if kind == Some("OnDelete") {
-        let text = "only allowed for updateStrategy 'RollingUpdate'";
-        errors.forbidden(path, text);
+        errors.forbidden(path, "only allowed for updateStrategy 'RollingUpdate'");
     }
     errors.non_negative(format!("{path}.partition"), rolling.partition.map(i64::from));
     let path = format!("{path}.maxUnavailable");

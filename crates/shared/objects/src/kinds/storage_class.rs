@@ -34,9 +34,7 @@ impl Typed for StorageClass {
     }
 
     fn validate(&self, errors: &mut Errors) {
-        if self.provisioner.is_empty() {
-            errors.required("provisioner", "");
-        }
+        errors.not_empty("provisioner", &self.provisioner);
         errors.one_of("reclaimPolicy", self.reclaim_policy.as_deref(), &["Delete", "Retain"]);
         errors.one_of(
             "volumeBindingMode",

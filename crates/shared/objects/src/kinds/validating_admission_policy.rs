@@ -38,9 +38,10 @@ impl Typed for ValidatingAdmissionPolicy {
         errors.one_of("spec.failurePolicy", spec.failure_policy.as_deref(), &["Fail", "Ignore"]);
         if let Some(param) = &spec.param_kind {
             for (field, value) in [("apiVersion", &param.api_version), ("kind", &param.kind)] {
-                if value.as_deref().is_none_or(str::is_empty) {
-                    errors.required(format!("spec.paramKind.{field}"), "");
-                }
+                errors.not_empty(
+                    format!("spec.paramKind.{field}"),
+                    value.as_deref().unwrap_or_default(),
+                );
             }
             let version = names::non_empty(&param.api_version);
             errors.check("spec.paramKind.apiVersion", version, group_version);

@@ -65,8 +65,7 @@ fn validate_reference(reference: &ParamRef, errors: &mut Errors) {
             errors.required("spec.paramRef", "one of name or selector must be specified")
         }
         (Some(_), Some(_)) => {
-            let message = "name and selector are mutually exclusive";
-            errors.forbidden("spec.paramRef.name", message);
+            errors.forbidden("spec.paramRef.name", "name and selector are mutually exclusive");
         }
         (None, Some(labels)) => selector::validate(labels, "spec.paramRef.selector", errors),
         (name, None) => errors.check("spec.paramRef.name", name, names::path_segment),

@@ -65,9 +65,7 @@ fn validate_inline(spec: &PersistentVolumeSpec, errors: &mut Errors) {
         None => errors.required(at("csi"), "an inline volume must be a CSI volume"),
         Some(csi) => {
             validate_driver_name(&csi.driver, &at("csi.driver"), errors);
-            if csi.volume_handle.is_empty() {
-                errors.required(at("csi.volumeHandle"), "");
-            }
+            errors.not_empty(at("csi.volumeHandle"), &csi.volume_handle);
         }
     }
     let policy = names::non_empty(&spec.persistent_volume_reclaim_policy);

@@ -17,11 +17,8 @@ kind!(VolumeAttributesClass {
 
 impl Typed for VolumeAttributesClass {
     fn validate(&self, errors: &mut Errors) {
-        if self.driver_name.is_empty() {
-            errors.required("driverName", "");
-        } else if let Err(message) = names::label_key(&self.driver_name.to_ascii_lowercase()) {
-            errors.invalid("driverName", &self.driver_name, message);
-        }
+        let rule = |name: &str| names::label_key(&name.to_ascii_lowercase());
+        errors.required_name("driverName", &self.driver_name, rule);
         if self.parameters.iter().flatten().next().is_none() {
             errors.required("parameters", "must contain at least one key/value pair");
         }

@@ -108,8 +108,7 @@ fn check_ratcheted(kind: &Kind, meta: &ObjectMeta, errors: &mut Errors) {
     }
     let finalizers = meta.finalizers.as_deref().unwrap_or_default();
     if ["orphan", "foregroundDeletion"].iter().all(|one| finalizers.iter().any(|f| f == one)) {
-        let text = "orphan and foregroundDeletion cannot both be set";
-        errors.forbidden("metadata.finalizers", text);
+        errors.forbidden("metadata.finalizers", "orphan and foregroundDeletion cannot both be set");
     }
     if !allows_plain_finalizers(kind) {
         for (index, name) in finalizers.iter().enumerate() {

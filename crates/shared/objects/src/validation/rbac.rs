@@ -82,31 +82,19 @@ pub(crate) fn validate_binding(
 }
 
 fn validate_subject(subject: &Subject, path: &str, namespaced: bool, errors: &mut Errors) {
-    if subject.name.is_empty() {
-        errors.required(format!("{path}.name"), "");
-    }
+    errors.not_empty(format!("{path}.name"), &subject.name);
     let group = subject.api_group.as_deref().unwrap_or_default();
     match subject.kind.as_str() {
         "ServiceAccount" => {
-            if !subject.name.is_empty()
-                && let Err(message) = names::dns1123_subdomain(&subject.name)
-            {
-                errors.invalid(format!("{path}.name"), &subject.name, message);
-            }
-            if !group.is_empty() {
-                errors.push(FieldError::not_supported(format!("{path}.apiGroup"), group, &[""]));
-            }
+            let name = Some(subject.name.as_str()).filter(|name| !name.is_empty());
+            errors.check(format!("{path}.name"), name, names::dns1123_subdomain);
+            errors.one_of(format!("{path}.apiGroup"), Some(group), &[""]);
             // In a RoleBinding the authorizer uses the binding's namespace.
             if !namespaced && subject.namespace.as_deref().unwrap_or_default().is_empty() {
                 errors.required(format!("{path}.namespace"), "");
             }
         }
-        "User" | "Group" => {
-            if group != GROUP {
-                let path = format!("{path}.apiGroup");
-                errors.push(FieldError::not_supported(path, group, &[GROUP]));
-            }
-        }
+        "User" | "Group" => errors.one_of(format!("{path}.apiGroup"), Some(group), &[GROUP]),
         other => {
             let kinds = ["Group", "ServiceAccount", "User"];
             errors.push(FieldError::not_supported(format!("{path}.kind"), other, &kinds));

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::path::{Path, given, indexed};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::validation::names;
 use crate::values::quantity::canonical;
 
@@ -128,11 +128,7 @@ pub(super) fn check_resource_ref(
     let huge =
         resource.starts_with("limits.hugepages-") || resource.starts_with("requests.hugepages-");
     if !huge && !RESOURCES.contains(&resource) {
-        return errors.push(FieldError::not_supported(
-            path.field("resource"),
-            resource,
-            &RESOURCES,
-        ));
+        return errors.one_of(path.field("resource"), Some(resource), &RESOURCES);
     }
     let Some(divisor) = &selector.divisor else { return };
     let divisor = canonical(&divisor.0).unwrap_or_else(|| divisor.0.clone());

@@ -55,32 +55,22 @@ impl<'a> Path<'a> {
 
     /// The value must satisfy `rule`.
     pub fn check(self, value: &str, rule: fn(&str) -> Check, errors: &mut Errors) {
-        if let Err(message) = rule(value) {
-            errors.invalid(self, value, message);
-        }
+        errors.check(self, Some(value), rule);
     }
 
     /// The value must satisfy `rule` unless it is unset or empty.
     pub fn optional(self, value: &Option<String>, rule: fn(&str) -> Check, errors: &mut Errors) {
-        if let Some(value) = given(value) {
-            self.check(value, rule, errors);
-        }
+        errors.check(self, given(value), rule);
     }
 
     /// The value must not be empty.
     pub fn present(self, value: &str, errors: &mut Errors) {
-        if value.is_empty() {
-            errors.required(self, "");
-        }
+        errors.not_empty(self, value);
     }
 
     /// The value must not be empty, and must satisfy `rule`.
     pub fn require(self, value: &str, rule: fn(&str) -> Check, errors: &mut Errors) {
-        if value.is_empty() {
-            errors.required(self, "");
-        } else {
-            self.check(value, rule, errors);
-        }
+        errors.required_name(self, value, rule);
     }
 
     /// The number, if set, must be between `min` and `i32::MAX`.

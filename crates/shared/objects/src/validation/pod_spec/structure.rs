@@ -64,12 +64,12 @@ pub(super) fn validate_spec_with(
         let path = path.item("tolerations", index);
         errors.one_of(
             path.field("operator"),
-            toleration.operator.as_deref().filter(|operator| !operator.is_empty()),
+            names::non_empty(&toleration.operator),
             &["Equal", "Exists"],
         );
         errors.one_of(
             path.field("effect"),
-            toleration.effect.as_deref().filter(|effect| !effect.is_empty()),
+            names::non_empty(&toleration.effect),
             &["NoSchedule", "PreferNoSchedule", "NoExecute"],
         );
         let key = toleration.key.as_deref().unwrap_or_default();
@@ -126,8 +126,7 @@ pub(super) fn validate_container(
     if image.is_empty() {
         errors.required(path.field("image"), "");
     } else if image.trim() != image {
-        let text = "must not have leading or trailing whitespace";
-        errors.invalid(path.field("image"), image, text);
+        errors.invalid(path.field("image"), image, "must not have leading or trailing whitespace");
     }
     errors.one_of(
         path.field("imagePullPolicy"),
@@ -137,11 +136,7 @@ pub(super) fn validate_container(
     validate_container_ports(container.ports.as_deref().unwrap_or_default(), path, errors);
     for (index, variable) in container.env.iter().flatten().enumerate() {
         let path = path.item("env", index);
-        if variable.name.is_empty() {
-            errors.required(path.field("name"), "");
-        } else if let Err(message) = names::env_name(&variable.name) {
-            errors.invalid(path.field("name"), &variable.name, message);
-        }
+        path.field("name").require(&variable.name, names::env_name, errors);
         let value = variable.value.as_deref().unwrap_or_default();
         if !value.is_empty() && variable.value_from.is_some() {
             let text = "may not be specified when `value` is not empty";
@@ -159,8 +154,7 @@ pub(super) fn validate_container(
         if mount.mount_path.is_empty() {
             errors.required(path.field("mountPath"), "");
         } else if !mounts.insert(&mount.mount_path) {
-            let text = "must be unique";
-            errors.invalid(path.field("mountPath"), &mount.mount_path, text);
+            errors.invalid(path.field("mountPath"), &mount.mount_path, "must be unique");
         }
     }
     if let Some(resources) = &container.resources {
