@@ -4,7 +4,7 @@
 use quorate_objects::bootstrap_token;
 use serde_json::{Value, json};
 
-const GROUP: &str = "rbac.authorization.k8s.io/v1";
+const GROUP: &str = "rbac.authorization.k8s.io";
 const ISSUER_DISCOVERY: &str = "system:service-account-issuer-discovery";
 const READ: [&str; 3] = ["get", "list", "watch"];
 const WRITE: [&str; 5] = ["create", "delete", "deletecollection", "patch", "update"];
@@ -125,61 +125,52 @@ const EDIT_RESOURCES: &[(&str, &[&str])] = &[
     ("quorate.dev", &["faults", "images", "operations", "releases"]),
 ];
 
+fn rule(group: &str, resources: &[&str], verbs: &[&str]) -> Value {
+    json!({"apiGroups": [group], "resources": resources, "verbs": verbs})
+}
+
 fn rules(table: &[(&str, &[&str])], verbs: &[&str]) -> Vec<Value> {
-    let rule = |(group, resources): &(&str, &[&str])| json!({"apiGroups": [group], "resources": resources, "verbs": verbs});
-    table.iter().map(rule).collect()
+    table.iter().map(|(group, resources)| rule(group, resources, verbs)).collect()
+}
+
+fn object(kind: &str, name: &str) -> Value {
+    let metadata = json!({
+        "name": name,
+        "labels": {"kubernetes.io/bootstrapping": "rbac-defaults"},
+        "annotations": {"rbac.authorization.kubernetes.io/autoupdate": "true"},
+    });
+    json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": metadata})
 }
 
 fn role(name: &str, rules: Vec<Value>, labels: &[&str]) -> Value {
-    let mut value = json!({
-        "apiVersion": GROUP, "kind": "ClusterRole",
-        "metadata": {
-            "name": name,
-            "labels": {"kubernetes.io/bootstrapping": "rbac-defaults"},
-            "annotations": {"rbac.authorization.kubernetes.io/autoupdate": "true"},
-        },
-        "rules": rules,
-    });
+    let mut value = object("ClusterRole", name);
+    value["rules"] = rules.into();
     for label in labels {
-        value["metadata"]["labels"][format!("rbac.authorization.k8s.io/{label}")] = "true".into();
+        value["metadata"]["labels"][format!("{GROUP}/{label}")] = "true".into();
     }
     value
 }
 
 fn client_certificate_approver() -> Value {
-    let rule = json!({
-        "apiGroups": ["certificates.k8s.io"], "resources": ["signers"], "verbs": ["approve"],
-        "resourceNames": [quorate_objects::signing_request::CLIENT_SIGNER],
-    });
-    role("system:certificates.k8s.io:kube-apiserver-client-approver", vec![rule], &[])
+    let mut approve = rule("certificates.k8s.io", &["signers"], &["approve"]);
+    approve["resourceNames"] = json!([quorate_objects::signing_request::CLIENT_SIGNER]);
+    role("system:certificates.k8s.io:kube-apiserver-client-approver", vec![approve], &[])
 }
 
 fn aggregate(name: &str, label: &str, labels: &[&str]) -> Value {
     let mut value = role(name, Vec::new(), labels);
-    let selector = json!({"matchLabels": {format!("rbac.authorization.k8s.io/{label}"): "true"}});
+    let selector = json!({"matchLabels": {format!("{GROUP}/{label}"): "true"}});
     value["aggregationRule"] = json!({"clusterRoleSelectors": [selector]});
     value
 }
 
-fn binding(name: &str, role: &str, groups: &[&str]) -> Value {
-    let subjects: Vec<Value> = groups
-        .iter()
-        .map(|group| {
-            json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": group})
-        })
-        .collect();
-    json!({
-        "apiVersion": GROUP, "kind": "ClusterRoleBinding",
-        "metadata": {
-            "name": name,
-            "labels": {"kubernetes.io/bootstrapping": "rbac-defaults"},
-            "annotations": {"rbac.authorization.kubernetes.io/autoupdate": "true"},
-        },
-        "roleRef": {
-            "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role,
-        },
-        "subjects": subjects,
-    })
+/// Binds the role of the same name to `groups`.
+fn binding(name: &str, groups: &[&str]) -> Value {
+    let subject = |group: &&str| json!({"apiGroup": GROUP, "kind": "Group", "name": group});
+    let mut value = object("ClusterRoleBinding", name);
+    value["roleRef"] = json!({"apiGroup": GROUP, "kind": "ClusterRole", "name": name});
+    value["subjects"] = groups.iter().map(subject).collect();
+    value
 }
 
 /// All default roles and bindings, with roles before the bindings that refer to them.
@@ -187,45 +178,23 @@ pub(crate) fn all() -> Vec<Value> {
     let mut to_edit = rules(EDIT_RESOURCES, &WRITE);
     let read_too =
         ["pods/attach", "pods/exec", "pods/portforward", "pods/proxy", "secrets", "services/proxy"];
-    to_edit.push(json!({"apiGroups": [""], "resources": read_too, "verbs": READ}));
-    to_edit.push(json!({
-        "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": READ,
-    }));
-    to_edit.push(json!({
-        "apiGroups": [""], "resources": ["serviceaccounts"], "verbs": ["impersonate"],
-    }));
-    let all_verbs = [READ.as_slice(), &WRITE].concat();
-    let mut to_admin = vec![json!({
-        "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["roles", "rolebindings"],
-        "verbs": all_verbs,
-    })];
-    to_admin.push(json!({
-        "apiGroups": ["authorization.k8s.io"], "resources": ["localsubjectaccessreviews"],
-        "verbs": ["create"],
-    }));
-    let everything = vec![
-        json!({"apiGroups": ["*"], "resources": ["*"], "verbs": ["*"]}),
-        json!({"nonResourceURLs": ["*"], "verbs": ["*"]}),
+    to_edit.push(rule("", &read_too, &READ));
+    to_edit.push(rule("coordination.k8s.io", &["leases"], &READ));
+    to_edit.push(rule("", &["serviceaccounts"], &["impersonate"]));
+    let create = |group: &str, resources: &[&str]| rule(group, resources, &["create"]);
+    let to_admin = vec![
+        rule(GROUP, &["roles", "rolebindings"], &[READ.as_slice(), &WRITE].concat()),
+        create("authorization.k8s.io", &["localsubjectaccessreviews"]),
     ];
+    let everything =
+        vec![rule("*", &["*"], &["*"]), json!({"nonResourceURLs": ["*"], "verbs": ["*"]})];
     let reviews = vec![
-        json!({
-            "apiGroups": ["authorization.k8s.io"], "verbs": ["create"],
-            "resources": ["selfsubjectaccessreviews", "selfsubjectrulesreviews"],
-        }),
-        json!({
-            "apiGroups": ["authentication.k8s.io"], "resources": ["selfsubjectreviews"],
-            "verbs": ["create"],
-        }),
+        create("authorization.k8s.io", &["selfsubjectaccessreviews", "selfsubjectrulesreviews"]),
+        create("authentication.k8s.io", &["selfsubjectreviews"]),
     ];
     let delegated = vec![
-        json!({
-            "apiGroups": ["authentication.k8s.io"], "resources": ["tokenreviews"],
-            "verbs": ["create"],
-        }),
-        json!({
-            "apiGroups": ["authorization.k8s.io"], "resources": ["subjectaccessreviews"],
-            "verbs": ["create"],
-        }),
+        create("authentication.k8s.io", &["tokenreviews"]),
+        create("authorization.k8s.io", &["subjectaccessreviews"]),
     ];
     let paths = |paths: &[&str]| vec![json!({"nonResourceURLs": paths, "verbs": ["get"]})];
     let discovery = [
@@ -249,9 +218,7 @@ pub(crate) fn all() -> Vec<Value> {
         "/openid/v1/jwks",
         "/openid/v1/jwks/",
     ];
-    let join = |resources: &[&str]| {
-        vec![json!({"apiGroups": ["quorate.dev"], "resources": resources, "verbs": ["join"]})]
-    };
+    let join = |resources: &[&str]| vec![rule("quorate.dev", resources, &["join"])];
     vec![
         role("cluster-admin", everything, &[]),
         aggregate("admin", "aggregate-to-admin", &[]),
@@ -269,25 +236,13 @@ pub(crate) fn all() -> Vec<Value> {
         role("system:quorate:join-as-master", join(&["masters", "nodes"]), &[]),
         role("system:quorate:join-as-node", join(&["nodes"]), &[]),
         role(ISSUER_DISCOVERY, paths(&issuer), &[]),
-        binding(ISSUER_DISCOVERY, ISSUER_DISCOVERY, &["system:serviceaccounts"]),
-        binding("cluster-admin", "cluster-admin", &["system:masters"]),
-        binding("system:basic-user", "system:basic-user", &["system:authenticated"]),
-        binding("system:discovery", "system:discovery", &["system:authenticated"]),
-        binding("system:monitoring", "system:monitoring", &["system:monitoring"]),
-        binding(
-            "system:public-info-viewer",
-            "system:public-info-viewer",
-            &["system:authenticated", "system:unauthenticated"],
-        ),
-        binding(
-            "system:quorate:join-as-master",
-            "system:quorate:join-as-master",
-            &[bootstrap_token::MASTERS],
-        ),
-        binding(
-            "system:quorate:join-as-node",
-            "system:quorate:join-as-node",
-            &[bootstrap_token::NODES],
-        ),
+        binding(ISSUER_DISCOVERY, &["system:serviceaccounts"]),
+        binding("cluster-admin", &["system:masters"]),
+        binding("system:basic-user", &["system:authenticated"]),
+        binding("system:discovery", &["system:authenticated"]),
+        binding("system:monitoring", &["system:monitoring"]),
+        binding("system:public-info-viewer", &["system:authenticated", "system:unauthenticated"]),
+        binding("system:quorate:join-as-master", &[bootstrap_token::MASTERS]),
+        binding("system:quorate:join-as-node", &[bootstrap_token::NODES]),
     ]
 }
