@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::networking::v1::Ingress;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use super::annotation;
 use crate::values::hash::fnv;
 
 /// `"true"` on an Ingress requests a certificate for each Secret in its `spec.tls`.
@@ -185,12 +185,6 @@ impl Account {
 
 fn entry<'a>(map: &'a ConfigMap, key: &str) -> &'a str {
     map.data.as_ref().and_then(|data| data.get(key)).map_or("", String::as_str)
-}
-
-/// The value of an annotation.
-#[must_use]
-pub fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    meta.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// The certificates that an Ingress requests: hosts by Secret name.

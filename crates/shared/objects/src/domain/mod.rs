@@ -36,3 +36,11 @@ pub mod volume_backup;
 pub mod volume_identity;
 pub mod volume_protection;
 pub mod withheld;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+/// The value of an annotation.
+#[must_use]
+pub fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
+    meta.annotations.as_ref()?.get(key).map(String::as_str)
+}

@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 
-use super::fencing;
 use super::node_features::Feature;
 use super::volume_access::{HOST_TOOLS, check_tools};
+use super::{annotation, fencing};
 
 /// With a container's name, the annotation that holds its [`Devices`] as JSON.
 pub const DEVICES_PREFIX: &str = "devices.quorate.dev/";
@@ -94,10 +94,6 @@ pub fn feature_of(key: &str) -> Option<Feature> {
 pub fn required_features(pod: &Pod) -> Vec<Feature> {
     let keys = pod.metadata.annotations.iter().flat_map(BTreeMap::keys);
     keys.filter_map(|key| feature_of(key)).collect()
-}
-
-fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    meta.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// Validates an annotation of a pod or a pod template. Those of other modules pass.

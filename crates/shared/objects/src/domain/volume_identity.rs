@@ -4,9 +4,9 @@
 use std::fmt;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
+pub use super::annotation;
 use super::storage;
 
 /// Annotation of a PV: its [`Identity`].
@@ -127,10 +127,4 @@ pub fn data_node(volume: &PersistentVolume) -> Option<String> {
         let rule = rules.find(|rule| rule.key == storage::HOSTNAME && rule.operator == "In")?;
         rule.values.as_ref().filter(|nodes| nodes.len() == 1)?.first().cloned()
     })
-}
-
-/// An annotation of a PV or a PVC.
-#[must_use]
-pub fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
-    meta.annotations.as_ref()?.get(name).map(String::as_str)
 }

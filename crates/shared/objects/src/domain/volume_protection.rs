@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVo
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Serialize;
 
-use super::storage;
 use super::volume_backup::{self, OFF, Policy, Problem, Record, SCHEDULE};
+use super::{annotation, storage};
 
 /// How many PVCs a [`Summary`] names in each list.
 const MAX_NAMED: usize = 10;
@@ -88,10 +88,6 @@ pub fn assess<'a>(
 
 fn name(meta: &ObjectMeta) -> &str {
     meta.name.as_deref().unwrap_or_default()
-}
-
-fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    meta.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// Whether other storage is replicated is not visible from here, so it counts as if it were.

@@ -25,6 +25,7 @@ pub use self::request::{
     BACKUP_REQUEST, BackupRequest, RESTORE, RESTORE_OPERATION, Restore, STATUS, UnreadableRecord,
     clear_restore, request_restore,
 };
+use super::annotation;
 
 /// Environment variable of a container: the command to run in it before a backup.
 pub const PRE_HOOK: &str = "QUORATE_BACKUP_PRE";
@@ -34,10 +35,6 @@ pub const POST_HOOK: &str = "QUORATE_BACKUP_POST";
 pub const PAUSE: &str = "QUORATE_BACKUP_PAUSE";
 /// Environment variable of a container: the command to run before it first starts on a restored volume.
 pub const RESTORE_HOOK: &str = "QUORATE_RESTORE";
-
-fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
-    meta.annotations.as_ref()?.get(name).map(String::as_str)
-}
 
 fn annotate(meta: &mut ObjectMeta, name: &str, value: &impl serde::Serialize) {
     // These types have only string keys, so encoding cannot fail.
