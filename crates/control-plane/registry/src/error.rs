@@ -66,7 +66,7 @@ pub enum RegistryError {
     },
     /// The object failed validation.
     #[error(transparent)]
-    Invalid(Invalid),
+    Invalid(#[from] Invalid),
     /// The revision is too old; the client must relist.
     #[error("too old resource version: {requested} (oldest is {oldest})")]
     Gone {
@@ -129,12 +129,14 @@ pub enum RegistryError {
 }
 
 impl RegistryError {
+    /// [`Self::Unavailable`] without a known leader.
+    pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
+        Self::Unavailable { reason: reason.into(), leader: None }
+    }
+
     /// A request that has used up its attempts because of concurrent writers.
     pub(crate) fn contended() -> Self {
-        Self::Unavailable {
-            reason: "too many concurrent writes to the same objects; try again".into(),
-            leader: None,
-        }
+        Self::unavailable("too many concurrent writes to the same objects; try again")
     }
 
     #[must_use]
@@ -224,12 +226,6 @@ impl RegistryError {
     }
 }
 
-impl From<Invalid> for RegistryError {
-    fn from(invalid: Invalid) -> Self {
-        Self::Invalid(invalid)
-    }
-}
-
 impl From<SelectorError> for RegistryError {
     fn from(error: SelectorError) -> Self {
         Self::BadRequest(error.to_string())
@@ -241,7 +237,7 @@ impl From<EncryptionError> for RegistryError {
         let text = error.to_string();
         match error {
             // Another master may have the key.
-            EncryptionError::MissingKey { .. } => Self::Unavailable { reason: text, leader: None },
+            EncryptionError::MissingKey { .. } => Self::unavailable(text),
             _ => Self::Internal(text),
         }
     }
@@ -255,7 +251,7 @@ impl From<StoreError> for RegistryError {
             // Another master may be able to serve the request; a client with several endpoints
             // tries the next one.
             StoreError::Overloaded(_) | StoreError::NoSpace(_) | StoreError::Corrupt(_) => {
-                Self::Unavailable { reason: text, leader: None }
+                Self::unavailable(text)
             }
             StoreError::OutcomeUnknown(reason) => Self::OutcomeUnknown(reason),
             StoreError::Fenced(_) => Self::Fenced(text),

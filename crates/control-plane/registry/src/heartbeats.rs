@@ -16,6 +16,7 @@ const MAX_STALL: Duration = Duration::from_secs(4);
 
 /// Node liveness, read by the node monitor. It is updated by the nodes' sessions with this master
 /// and by queries to other masters.
+#[derive(Default)]
 pub struct Heartbeats {
     nodes: RwLock<HashMap<String, LastHeartbeat>>,
     /// For each connected node that has not applied this master's assignments yet, when it
@@ -47,17 +48,6 @@ impl LastHeartbeat {
             self.stalls.record(gap, when);
         }
         (self.here, self.anywhere) = (Some(when), when);
-    }
-}
-
-impl Default for Heartbeats {
-    fn default() -> Self {
-        Self {
-            nodes: RwLock::default(),
-            unsynced: RwLock::default(),
-            changes: watch::Sender::new(0),
-            probes: ProbeReports::default(),
-        }
     }
 }
 

@@ -13,8 +13,9 @@ use quorate_store::{Consistency, MemberId, SharedStore, Term};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 
-use crate::admission::chain::{Chain, Plugins, Requester, Subject};
+use crate::admission::chain::{Chain, Requester, Subject};
 use crate::admission::locks::NamespaceLocks;
+use crate::admission::webhook::Webhooks;
 use crate::cache::Cache;
 use crate::cache::pending_writes::PendingWrites;
 use crate::cache::watcher::{ObjectWatcher, WatchOptions};
@@ -59,7 +60,7 @@ pub(crate) struct Inner {
     pub aggregator: parking_lot::Mutex<Option<Weak<dyn Aggregator>>>,
     /// Weak for the same reason.
     pub volume_agents: parking_lot::Mutex<Option<Weak<dyn VolumeAgents>>>,
-    pub plugins: Plugins,
+    pub webhooks: Webhooks,
     pub token_clock: crate::pagination::TokenClock,
     /// See [`Registry::has_caught_up`].
     pub caught_up: AtomicBool,
@@ -166,13 +167,13 @@ impl Registry {
 
     /// Sets the client that webhooks are called with.
     pub fn set_remote(&self, remote: Arc<dyn Remote>) {
-        self.inner.plugins.webhooks.set_remote(remote);
+        self.inner.webhooks.set_remote(remote);
     }
 
     /// The client that webhooks are called with, once it is set.
     #[must_use]
     pub fn remote(&self) -> Option<Arc<dyn Remote>> {
-        self.inner.plugins.webhooks.remote()
+        self.inner.webhooks.remote()
     }
 
     /// Whether any admission webhook is configured, so that writes may wait for remote servers.
@@ -187,8 +188,8 @@ impl Registry {
 
     /// The admission plugins that apply to a request.
     pub(crate) fn chain<'a>(&'a self, subject: Subject<'a>, requester: Requester<'a>) -> Chain<'a> {
-        let Inner { cache, plugins, options, .. } = &*self.inner;
-        Chain::new(cache, plugins, &options.pod_security, subject, requester)
+        let Inner { cache, webhooks, options, .. } = &*self.inner;
+        Chain::new(cache, webhooks, &options.pod_security, subject, requester)
     }
 
     /// Sets how controllers reach extension servers.
@@ -333,10 +334,9 @@ impl Registry {
     pub fn watch_with(&self, options: WatchOptions) -> Result<ObjectWatcher, RegistryError> {
         check_fields(options.kind, &options.fields)?;
         if !self.inner.cache.synced() {
-            return Err(RegistryError::Unavailable {
-                reason: "this master's watch cache is not synced yet; retry".into(),
-                leader: None,
-            });
+            return Err(RegistryError::unavailable(
+                "this master's watch cache is not synced yet; retry",
+            ));
         }
         let interval = self.inner.options.bookmark_interval;
         let leader_loss = self.inner.leader_monitor.subscribe();
@@ -373,8 +373,7 @@ impl Registry {
         if !matches!(outcome, Ok(Outcome::Done(_))) {
             self.inner.pending_writes.take(&store_key, stored);
         }
-        let seen = Arc::try_unwrap(seen).unwrap_or_else(|shared| ScannedObject::clone(&shared));
-        Ok((outcome?, seen))
+        Ok((outcome?, Arc::unwrap_or_clone(seen)))
     }
 
     /// Reads an object from the cache, falling back to the store.

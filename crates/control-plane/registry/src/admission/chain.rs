@@ -7,10 +7,9 @@ use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
 use super::pod_security::{self, PodSecurityDefaults};
-use super::policy::Policies;
 use super::request::{AdmissionRequest, Operation};
-use super::runtime_class;
 use super::webhook::Webhooks;
+use super::{policy, runtime_class};
 use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::options::{DeleteOptions, GroupVersion, WriteOptions};
@@ -34,13 +33,6 @@ const EXEMPT_KINDS: [&str; 4] = ["Node", "Endpoints", "EndpointSlice", "Event"];
 /// The fields that identify an object, which no webhook may change.
 const IDENTITY: [&str; 5] =
     ["/apiVersion", "/kind", "/metadata/name", "/metadata/namespace", "/metadata/uid"];
-
-/// The plugins that keep state between requests.
-#[derive(Default)]
-pub(crate) struct Plugins {
-    pub webhooks: Webhooks,
-    pub policies: Policies,
-}
 
 /// The options of a write or deletion that concern admission.
 #[derive(Clone, Copy)]
@@ -108,8 +100,8 @@ pub(crate) struct Chain<'a> {
     subject: Subject<'a>,
     requester: Requester<'a>,
     webhooks: Option<&'a Webhooks>,
-    /// `Some` if a policy applies.
-    policies: Option<&'a Plugins>,
+    /// `Some` if a policy applies. Policies use the webhooks' client to convert objects.
+    policies: Option<&'a Webhooks>,
     pod_security: Option<&'a PodSecurityDefaults>,
 }
 
@@ -117,7 +109,7 @@ impl<'a> Chain<'a> {
     /// Selects the plugins without decoding any object.
     pub(crate) fn new(
         cache: &'a Cache,
-        plugins: &'a Plugins,
+        webhooks: &'a Webhooks,
         defaults: &'a PodSecurityDefaults,
         subject: Subject<'a>,
         requester: Requester<'a>,
@@ -126,16 +118,16 @@ impl<'a> Chain<'a> {
         let checked = !requester.is_exempt(kind, subresource);
         let writes_spec = matches!(operation, Operation::Create | Operation::Update)
             && matches!(subresource, "" | "ephemeralcontainers");
-        let webhooks = checked && plugins.webhooks.is_active(cache, kind, subresource);
-        let policies = checked && plugins.policies.is_active(cache, kind, subresource);
+        let has_webhooks = checked && webhooks.is_active(cache, kind, subresource);
+        let policies = checked && policy::is_active(cache, kind, subresource);
         let security =
             checked && writes_spec && pod_security::is_active(cache, defaults, kind, namespace);
         Self {
             cache,
             subject,
             requester,
-            webhooks: webhooks.then_some(&plugins.webhooks),
-            policies: policies.then_some(plugins),
+            webhooks: has_webhooks.then_some(webhooks),
+            policies: policies.then_some(webhooks),
             pod_security: security.then_some(defaults),
         }
     }
@@ -213,9 +205,8 @@ impl<'a> Chain<'a> {
         if let (Some(defaults), Some(object)) = (self.pod_security, object) {
             pod_security::validate(self.cache, defaults, &request, object)?;
         }
-        if let Some(plugins) = self.policies {
-            let remote = plugins.webhooks.remote();
-            Box::pin(plugins.policies.validate(self.cache, remote, &request, object)).await?;
+        if let Some(webhooks) = self.policies {
+            Box::pin(policy::validate(self.cache, webhooks.remote(), &request, object)).await?;
         }
         if let Some(webhooks) = self.webhooks {
             Box::pin(webhooks.validate(self.cache, &request, object)).await?;

@@ -70,7 +70,7 @@ impl Registry {
                 cidrs: Cidrs::default(),
                 aggregator: parking_lot::Mutex::default(),
                 volume_agents: parking_lot::Mutex::default(),
-                plugins: crate::admission::chain::Plugins::default(),
+                webhooks: crate::admission::webhook::Webhooks::default(),
                 token_clock: crate::pagination::TokenClock::default(),
                 caught_up: false.into(),
                 failure,

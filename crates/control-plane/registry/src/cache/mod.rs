@@ -166,10 +166,7 @@ impl Cache {
         let wait = receiver.wait_for(reached);
         match tokio::time::timeout(timeout, wait).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(RegistryError::Unavailable {
-                reason: "the master is shutting down".into(),
-                leader: None,
-            }),
+            Ok(Err(_)) => Err(RegistryError::unavailable("the master is shutting down")),
             Err(_) => Err(RegistryError::Timeout(format!(
                 "this master's cache has not reached revision {revision} (it is at {})",
                 self.revision()

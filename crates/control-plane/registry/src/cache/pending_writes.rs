@@ -46,7 +46,7 @@ impl PendingWrites {
         }
         let (_, seen, pod) = entries.remove(key)?;
         drop(entries);
-        Some((Arc::try_unwrap(seen).unwrap_or_else(|shared| ScannedObject::clone(&shared)), pod))
+        Some((Arc::unwrap_or_clone(seen), pod))
     }
 }
 

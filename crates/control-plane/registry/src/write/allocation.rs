@@ -377,10 +377,7 @@ fn out_of_range(range: &RangeInclusive<u16>) -> String {
 }
 
 fn exhausted(what: &str) -> RegistryError {
-    RegistryError::Unavailable {
-        reason: format!("failed to allocate {what}: range is full"),
-        leader: None,
-    }
+    RegistryError::unavailable(format!("failed to allocate {what}: range is full"))
 }
 
 fn free_address(registry: &Registry) -> Option<Ipv4Addr> {

@@ -153,10 +153,9 @@ impl Registry {
         txn.put(id.record.clone(), Bytes::from_static(NO_EFFECT));
         match Box::pin(txn.commit(&self.inner.proposer, None)).await? {
             Outcome::Done(_) => Ok(()),
-            Outcome::Failed(_) => Err(RegistryError::Unavailable {
-                reason: "an earlier attempt has just completed; retry with the same key".into(),
-                leader: None,
-            }),
+            Outcome::Failed(_) => Err(RegistryError::unavailable(
+                "an earlier attempt has just completed; retry with the same key",
+            )),
         }
     }
 

@@ -25,37 +25,29 @@ struct Bound {
     binding: Arc<ValidatingAdmissionPolicyBinding>,
 }
 
-/// The policy plugin. It is stateless: policies come from the watch cache, and compiled expressions
-/// from the CEL cache.
-#[derive(Debug, Default)]
-pub(crate) struct Policies {}
+/// Whether any bound policy may match a write to this resource.
+pub(crate) fn is_active(cache: &Cache, kind: &'static Kind, subresource: &str) -> bool {
+    !covering(cache, kind, subresource).is_empty()
+}
 
-impl Policies {
-    /// Whether any bound policy may match a write to this resource.
-    pub(crate) fn is_active(&self, cache: &Cache, kind: &'static Kind, subresource: &str) -> bool {
-        !covering(cache, kind, subresource).is_empty()
+/// Evaluates each matching policy, and returns the first denial. `remote` calls conversion
+/// webhooks.
+pub(crate) async fn validate(
+    cache: &Cache,
+    remote: Option<Arc<dyn Remote>>,
+    request: &AdmissionRequest<'_>,
+    object: Option<&Value>,
+) -> Result<(), RegistryError> {
+    // No policy may stop node status or leader election.
+    if request.internal && [&kinds::NODE, &kinds::LEASE].contains(&request.kind) {
+        return Ok(());
     }
-
-    /// Evaluates each matching policy, and returns the first denial. `remote` calls conversion
-    /// webhooks.
-    pub(crate) async fn validate(
-        &self,
-        cache: &Cache,
-        remote: Option<Arc<dyn Remote>>,
-        request: &AdmissionRequest<'_>,
-        object: Option<&Value>,
-    ) -> Result<(), RegistryError> {
-        // No policy may stop node status or leader election.
-        if request.internal && [&kinds::NODE, &kinds::LEASE].contains(&request.kind) {
-            return Ok(());
-        }
-        let mut denial = None;
-        for (version, bindings) in matching_by_version(cache, request, object) {
-            let seen = Versioned::new(remote.clone(), request, object, version).await;
-            denial = denial.or(enforce(cache, request, &bindings, &seen));
-        }
-        denial.map_or(Ok(()), Err)
+    let mut denial = None;
+    for (version, bindings) in matching_by_version(cache, request, object) {
+        let seen = Versioned::new(remote.clone(), request, object, version).await;
+        denial = denial.or(enforce(cache, request, &bindings, &seen));
     }
+    denial.map_or(Ok(()), Err)
 }
 
 /// The bindings that select the request, grouped by the version that their policy has matched.
@@ -63,7 +55,7 @@ fn matching_by_version(
     cache: &Cache,
     request: &AdmissionRequest<'_>,
     object: Option<&Value>,
-) -> Vec<(&'static str, Vec<Bound>)> {
+) -> BTreeMap<&'static str, Vec<Bound>> {
     let mut groups: BTreeMap<&'static str, Vec<Bound>> = BTreeMap::new();
     for bound in covering(cache, request.kind, request.subresource) {
         let selects = |resources: &MatchResources| matches(cache, resources, request, object);
@@ -76,7 +68,7 @@ fn matching_by_version(
             groups.entry(version).or_default().push(bound);
         }
     }
-    groups.into_iter().collect()
+    groups
 }
 
 /// Evaluates bindings and applies their actions. Returns the first denial.

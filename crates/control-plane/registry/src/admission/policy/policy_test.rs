@@ -5,7 +5,7 @@ use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::kinds;
 use serde_json::{Value, json};
 
-use super::Policies;
+use super::{is_active, validate};
 use crate::testing::{Fixture, fixture};
 use crate::{AdmissionRequest, Operation, Registry, RegistryError, Warnings};
 
@@ -74,9 +74,8 @@ fn admit(
         warnings: &warnings,
     };
     let object = json!({"metadata": {"name": name, "namespace": namespace}, "spec": spec});
-    let policies = Policies::default();
     // Without a conversion webhook, evaluation never waits.
-    let verdict = policies.validate(registry.cache(), None, &request, Some(&object)).now_or_never();
+    let verdict = validate(registry.cache(), None, &request, Some(&object)).now_or_never();
     let denial = match verdict.unwrap() {
         Ok(()) => None,
         Err(RegistryError::Denied { code: 422, message, .. }) => Some(message),
@@ -99,7 +98,7 @@ async fn denies_on_failed_validation_or_evaluation_error() {
     );
     assert!(denial("default", "web", json!({})).unwrap().contains("no such key: replicas"));
     assert!(denial("kube-system", "web", json!({})).unwrap().contains("no params found"));
-    assert!(!Policies::default().is_active(f.registry.cache(), &kinds::POD, ""));
+    assert!(!is_active(f.registry.cache(), &kinds::POD, ""));
 }
 
 #[tokio::test]
