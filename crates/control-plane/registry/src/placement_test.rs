@@ -22,9 +22,8 @@ async fn create(registry: &Registry, name: &str, term: Term) -> (Option<String>,
         let NewPod { pod, answer } = new_pods.recv().await.unwrap();
         assert_eq!(pod.metadata.name.as_deref(), Some(name));
         let (written, told) = oneshot::channel();
-        assert!(
-            answer.send(Placement { node: "n1".into(), fence: term, written, guard: None }).is_ok()
-        );
+        let placement = Placement { node: "n1".into(), fence: term, written, guard: None };
+        assert!(answer.send(placement).is_ok());
         told.await.ok()
     };
     let options = WriteOptions::default();
@@ -94,6 +93,13 @@ async fn call(leader: Registry, request: Bytes) -> Option<Bytes> {
     Some(Arc::clone(&leader.inner.responder).handle(request).await)
 }
 
+/// Asks the leader to place the pod "a", and returns its reply.
+async fn reserve(leader: &Registry) -> Option<Bytes> {
+    let mut new = pod("a");
+    new["metadata"]["uid"] = json!("u");
+    call(leader.clone(), format!(r#"{{"nodes":[],"pods":[{new}]}}"#).into()).await
+}
+
 /// Places the next pod on "n1", and returns the outcome that the scheduler is told.
 async fn schedule(mut new_pods: mpsc::Receiver<NewPod>) -> bool {
     let (written, told) = oneshot::channel();
@@ -132,10 +138,7 @@ async fn followers_pods_share_a_request_and_take_one_write_each() {
 async fn unused_reservation_ends_and_cannot_be_used_later() {
     let (_, leader) = registry().await;
     let told = tokio::spawn(schedule(leader.place_new_pods()));
-    let mut new = pod("a");
-    new["metadata"]["uid"] = json!("u");
-    let request = format!(r#"{{"nodes":[],"pods":[{new}]}}"#);
-    let reply = call(leader.clone(), request.into()).await;
+    let reply = reserve(&leader).await;
     assert!(!told.await.unwrap());
     let late = follower(&leader, move |_| std::future::ready(reply.clone())).await;
     assert_eq!(node_of_new(&late, "a").await, None);
@@ -157,10 +160,7 @@ async fn leader_is_not_asked_again_after_a_timeout_or_an_empty_reply() {
 async fn placement_outlives_its_scheduler_until_it_is_revoked() {
     let (_, leader) = registry().await;
     let scheduler = tokio::spawn(schedule(leader.place_new_pods()));
-    let mut new = pod("a");
-    new["metadata"]["uid"] = json!("u");
-    let request = format!(r#"{{"nodes":[],"pods":[{new}]}}"#);
-    let reply = call(leader.clone(), request.into()).await;
+    let reply = reserve(&leader).await;
     scheduler.abort();
 
     let late = follower(&leader, move |_| std::future::ready(reply.clone())).await;

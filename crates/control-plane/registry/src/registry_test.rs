@@ -215,16 +215,11 @@ async fn concurrent_modify_loses_no_update() {
 async fn applies_merge_json_and_strategic_patches() {
     let f = fixture().await;
     let made = f.create(deployment("web")).await.unwrap();
-    let main = Subresource::Main;
-    let options = WriteOptions::default();
-    let patch = |kind: PatchKind, body: Value| {
-        let (registry, options) = (f.registry.clone(), options.clone());
-        async move {
-            let body = body.to_string();
-            let body = body.as_bytes();
-            registry.patch(&kinds::DEPLOYMENT, "default", "web", kind, body, main, &options).await
-        }
+    let (kind, main, options) = (&kinds::DEPLOYMENT, Subresource::Main, WriteOptions::default());
+    let send = async |how: PatchKind, body: &str| {
+        f.registry.patch(kind, "default", "web", how, body.as_bytes(), main, &options).await
     };
+    let patch = async |how: PatchKind, body: Value| send(how, &body.to_string()).await;
     let merged = patch(PatchKind::Merge, json!({"spec": {"replicas": 4}})).await.unwrap();
     assert_eq!(merged.value()["spec"]["replicas"], 4);
     let op = json!([{"op": "replace", "path": "/spec/replicas", "value": 6}]);
@@ -244,16 +239,7 @@ async fn applies_merge_json_and_strategic_patches() {
     let stale = json!({"metadata": {"resourceVersion": made.revision.to_string()},
                        "spec": {"replicas": 9}});
     assert!(patch(PatchKind::Merge, stale).await.unwrap_err().is_conflict());
-    let bad = f.registry.patch(
-        &kinds::DEPLOYMENT,
-        "default",
-        "web",
-        PatchKind::Merge,
-        b"{",
-        main,
-        &options,
-    );
-    assert_eq!(bad.await.unwrap_err().code(), Code::BadRequest);
+    assert_eq!(send(PatchKind::Merge, "{").await.unwrap_err().code(), Code::BadRequest);
 }
 
 /// Helm charts set a namespace on every object, including cluster-scoped ones.
@@ -347,7 +333,6 @@ async fn pod_binds_only_once() {
 
 #[tokio::test]
 async fn superseded_object_is_not_kept_decoded() {
-    use k8s_openapi::api::core::v1::ConfigMap;
     let f = fixture().await;
     f.create(config_map("a", "1")).await.unwrap();
     let get = || f.registry.cache().get(&kinds::CONFIG_MAP, "default", "a").unwrap();
@@ -358,8 +343,7 @@ async fn superseded_object_is_not_kept_decoded() {
         Arc::ptr_eq(&twice[0], &twice[1])
     };
     assert!(kept(&old));
-    let options = WriteOptions::default();
-    let new = f.registry.update(config_map("a", "2"), &options).await.unwrap();
+    let new = f.update(config_map("a", "2")).await.unwrap();
     f.registry.cache().wait(new.revision, Duration::from_secs(10)).await.unwrap();
     assert!(!kept(&old), "the history has its text");
     old.decode_ahead();

@@ -42,8 +42,7 @@ impl Fixture {
     /// Waits until both masters' caches have caught up with the store.
     async fn settle(&self) {
         for one in [&self.registry, &self.other] {
-            let all = ListOptions::default();
-            one.list(&kinds::POD, None, &all, Consistency::Linearizable).await.unwrap();
+            one.sync_cache(Consistency::Linearizable).await.unwrap();
         }
     }
 
@@ -93,19 +92,15 @@ fn pod_of(name: &str, resources: Value) -> Value {
         "spec": {"nodeName": "n1", "containers": [container]}})
 }
 
-fn named(api_version: &str, kind: &str, name: &str, spec: Value) -> Value {
-    json!({"apiVersion": api_version, "kind": kind,
+fn named(kind: &Kind, name: &str, spec: Value) -> Value {
+    json!({"apiVersion": kind.api_version(), "kind": kind.kind,
         "metadata": {"name": name, "namespace": "default"}, "spec": spec})
 }
 
 fn budget() -> Value {
     let selector = json!({"matchLabels": {"app": "web"}});
-    named(
-        "policy/v1",
-        "PodDisruptionBudget",
-        "web",
-        json!({"minAvailable": 1, "selector": selector}),
-    )
+    let spec = json!({"minAvailable": 1, "selector": selector});
+    named(&kinds::POD_DISRUPTION_BUDGET, "web", spec)
 }
 
 /// The second master's cache may not have the budget yet.
@@ -113,7 +108,6 @@ fn budget() -> Value {
 async fn new_pdb_applies_on_every_master() {
     let f = fixture().await;
     f.run("a").await;
-    f.settle().await;
     f.registry.create(budget(), &WriteOptions::default()).await.unwrap();
     let early = f.other.evict("default", "a", &DeleteOptions::default()).await.unwrap_err();
     assert_eq!(early.code(), Code::TooManyRequests, "{early}");
@@ -217,7 +211,7 @@ async fn failed_eviction_precondition_does_not_charge_pdb() {
 }
 
 fn quota(hard: Value) -> Value {
-    named("v1", "ResourceQuota", "few", json!({"hard": hard}))
+    named(&kinds::RESOURCE_QUOTA, "few", json!({"hard": hard}))
 }
 
 #[tokio::test]
@@ -239,10 +233,7 @@ async fn concurrent_masters_cannot_exceed_quota() {
     assert!(text.ends_with(wanted), "{text}");
     f.settle().await;
     assert_eq!(f.get(&kinds::RESOURCE_QUOTA, "few").await["status"]["used"]["pods"], "5");
-    let map = |name: &str| {
-        json!({"apiVersion": "v1", "kind": "ConfigMap",
-            "metadata": {"name": name, "namespace": "default"}})
-    };
+    let map = |name: &str| testing::config_map(name, "v");
     f.create(map("one")).await.unwrap();
     assert!(f.create(map("two")).await.unwrap_err().to_string().contains("count/configmaps=1"));
 }
@@ -393,9 +384,9 @@ async fn limit_range_bounds_pvc_expansion() {
     let spec = json!({
         "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}},
     });
-    f.create(named("v1", "PersistentVolumeClaim", "data", spec)).await.unwrap();
+    f.create(named(&kinds::PERSISTENT_VOLUME_CLAIM, "data", spec)).await.unwrap();
     let limits = json!({"limits": [{"type": "PersistentVolumeClaim", "max": {"storage": "1Gi"}}]});
-    f.create(named("v1", "LimitRange", "small", limits)).await.unwrap();
+    f.create(named(&kinds::LIMIT_RANGE, "small", limits)).await.unwrap();
     let options = WriteOptions::default();
     let mut claim = f.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
     claim["status"]["phase"] = json!("Bound");
@@ -425,7 +416,7 @@ async fn rejects_update_that_exceeds_quota() {
     f.create(quota(hard)).await.unwrap();
     let port = |number: u32| json!({"name": format!("p{number}"), "port": number});
     let service = |kind: &str, ports: Value| {
-        named("v1", "Service", "web", json!({"type": kind, "ports": ports}))
+        named(&kinds::SERVICE, "web", json!({"type": kind, "ports": ports}))
     };
     let replace = async |value: Value| f.registry.update(value, &WriteOptions::default()).await;
     f.create(service("ClusterIP", json!([port(1), port(2), port(3)]))).await.unwrap();
@@ -445,13 +436,9 @@ async fn rejects_update_that_exceeds_quota() {
     replace(labelled).await.unwrap();
 
     let claim = |size: &str| {
-        named(
-            "v1",
-            "PersistentVolumeClaim",
-            "data",
-            json!({"accessModes": ["ReadWriteOnce"],
-            "storageClassName": "local", "resources": {"requests": {"storage": size}}}),
-        )
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "local",
+                          "resources": {"requests": {"storage": size}}});
+        named(&kinds::PERSISTENT_VOLUME_CLAIM, "data", spec)
     };
     let mut bound = f.create(claim("1Gi")).await.unwrap().value();
     bound["status"]["phase"] = json!("Bound");
@@ -468,7 +455,7 @@ async fn limit_range_applies_defaults_and_bounds() {
     let f = fixture().await;
     let item = json!({"type": "Container", "max": {"cpu": "1"}, "min": {"cpu": "100m"},
         "default": {"cpu": "500m"}, "defaultRequest": {"cpu": "200m"}});
-    f.create(named("v1", "LimitRange", "bounds", json!({"limits": [item]}))).await.unwrap();
+    f.create(named(&kinds::LIMIT_RANGE, "bounds", json!({"limits": [item]}))).await.unwrap();
     f.create(pod_of("plain", json!({}))).await.unwrap();
     let plain = f.get(&kinds::POD, "plain").await;
     let resources = json!({"limits": {"cpu": "500m"}, "requests": {"cpu": "200m"}});
@@ -492,7 +479,7 @@ async fn limit_range_applies_defaults_and_bounds() {
 async fn pod_limit_range_counts_concurrent_containers() {
     let f = fixture().await;
     let item = json!({"type": "Pod", "max": {"cpu": "1"}});
-    f.create(named("v1", "LimitRange", "bounds", json!({"limits": [item]}))).await.unwrap();
+    f.create(named(&kinds::LIMIT_RANGE, "bounds", json!({"limits": [item]}))).await.unwrap();
     let pod = |name: &str, init: &str, policy: Option<&str>| {
         let half = |cpu: &str| json!({"limits": {"cpu": cpu}});
         let mut pod = pod_of(name, half("500m"));

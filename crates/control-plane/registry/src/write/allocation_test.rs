@@ -24,8 +24,7 @@ async fn patch(registry: &Registry, spec: Value) -> Result<Value, RegistryError>
 async fn type_change_releases_unused_allocations() {
     let f = fixture().await;
     let create = async |name: &str, spec: Value| {
-        let made = f.registry.create(service(name, spec), &WriteOptions::default()).await;
-        made.unwrap().value()["spec"].clone()
+        f.create(service(name, spec)).await.unwrap().value()["spec"].clone()
     };
     let exposed = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]});
     let address = create("web", exposed.clone()).await["clusterIP"].clone();
@@ -48,18 +47,15 @@ async fn type_change_releases_unused_allocations() {
 #[tokio::test]
 async fn updates_preserve_node_ports() {
     let f = fixture().await;
-    let options = WriteOptions::default();
     let with = |ports: Value| service("web", json!({"type": "NodePort", "ports": ports}));
     let numbers = |service: Value| {
         let ports = service["spec"]["ports"].as_array().unwrap().clone();
         ports.iter().map(|port| port["nodePort"].as_u64().unwrap()).collect::<Vec<_>>()
     };
-    let update = async |ports: Value| {
-        numbers(f.registry.update(with(ports), &options).await.unwrap().value())
-    };
+    let update = async |ports: Value| numbers(f.update(with(ports)).await.unwrap().value());
     let first = json!([{"name": "a", "port": 80, "nodePort": 30001},
         {"name": "b", "port": 81, "nodePort": 30002}]);
-    f.registry.create(with(first), &options).await.unwrap();
+    f.create(with(first)).await.unwrap();
     let b = json!({"name": "b", "port": 81});
     assert_eq!(update(json!([{"name": "a", "port": 8080}, b])).await, [30001, 30002]);
     let swapped = json!([{"name": "a", "port": 81}, {"name": "b", "port": 8080}]);
@@ -75,17 +71,16 @@ async fn updates_preserve_node_ports() {
 #[tokio::test]
 async fn local_load_balancer_allocates_health_check_port() {
     let f = fixture().await;
-    let options = WriteOptions::default();
     let local =
         json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
-    let made = f.registry.create(service("web", local.clone()), &options).await.unwrap().value();
+    let made = f.create(service("web", local.clone())).await.unwrap().value();
     let port = made["spec"]["healthCheckNodePort"].clone();
     assert!(port.is_u64() && port != made["spec"]["ports"][0]["nodePort"], "{made}");
-    let replaced = f.registry.update(service("web", local), &options).await.unwrap().value();
+    let replaced = f.update(service("web", local)).await.unwrap().value();
     assert_eq!(replaced["spec"]["healthCheckNodePort"], port);
     let other =
         service("other", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]}));
-    assert!(f.registry.create(other.clone(), &options).await.is_err());
+    assert!(f.create(other.clone()).await.is_err());
     for wrong in [
         json!({"healthCheckNodePort": 80}),
         json!({"healthCheckNodePort": -1}),
@@ -97,7 +92,7 @@ async fn local_load_balancer_allocates_health_check_port() {
     }
     let cluster = patch(&f.registry, json!({"externalTrafficPolicy": "Cluster"})).await.unwrap();
     assert_eq!(cluster.get("healthCheckNodePort"), None);
-    f.registry.create(other, &options).await.unwrap();
+    f.create(other).await.unwrap();
 }
 
 #[tokio::test]
@@ -107,7 +102,7 @@ async fn type_change_clears_load_balancer_settings() {
         "type": "LoadBalancer", "loadBalancerClass": "a", "allocateLoadBalancerNodePorts": false,
         "externalIPs": ["192.0.2.1"], "ports": [{"port": 80}],
     });
-    let made = f.registry.create(service("web", spec), &WriteOptions::default()).await.unwrap();
+    let made = f.create(service("web", spec)).await.unwrap();
     assert_eq!(made.value()["spec"]["ports"][0].get("nodePort"), None);
     assert_eq!(made.value()["status"], json!({"loadBalancer": {}}));
     let inner = patch(&f.registry, json!({"type": "ClusterIP"})).await.unwrap();

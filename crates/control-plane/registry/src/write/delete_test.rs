@@ -1,16 +1,14 @@
 use quorate_objects::kinds;
-use quorate_store::{Alarm, AlarmKind, MemoryStore, Store as _};
+use quorate_store::{Alarm, AlarmKind, Store as _};
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::{RegistryOptions, WriteOptions};
+use crate::WriteOptions;
+use crate::testing::{Fixture, fixture};
 
 #[tokio::test]
 async fn full_store_accepts_essential_writes() {
-    let store = MemoryStore::new();
-    let registry =
-        Registry::start(store.clone(), RegistryOptions::default(), CancellationToken::new());
+    let Fixture { store, registry, .. } = &fixture().await;
     let (user, leader) = (WriteOptions::default(), WriteOptions::fenced(1));
     let meta = |name: &str| json!({"name": name, "namespace": "full"});
     let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});

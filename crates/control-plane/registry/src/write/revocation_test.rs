@@ -1,10 +1,10 @@
 use quorate_objects::kinds;
 use quorate_store::{MemoryStore, Store as _, TxnRequest};
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::{DeleteOptions, RegistryOptions, WriteOptions};
+use crate::testing::{Fixture, fixture};
+use crate::{DeleteOptions, WriteOptions};
 
 async fn issuance(store: &MemoryStore, node: &str) -> Option<Issuance> {
     let request = RangeRequest::key(Issuance::key(&format!("system:node:{node}")));
@@ -14,9 +14,7 @@ async fn issuance(store: &MemoryStore, node: &str) -> Option<Issuance> {
 
 #[tokio::test]
 async fn removing_a_node_revokes_its_certificates() {
-    let store = MemoryStore::new();
-    let registry =
-        Registry::start(store.clone(), RegistryOptions::default(), CancellationToken::new());
+    let Fixture { store, registry, .. } = &fixture().await;
     let (write, delete) = (WriteOptions::default(), DeleteOptions::default());
     for metadata in [json!({"name": "n1"}), json!({"name": "n2", "finalizers": ["a.example/b"]})] {
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata});
@@ -28,13 +26,13 @@ async fn removing_a_node_revokes_its_certificates() {
 
     let dry_run = DeleteOptions { dry_run: true, ..DeleteOptions::default() };
     registry.delete(&kinds::NODE, "", "n1", &dry_run).await.unwrap();
-    assert_eq!(issuance(&store, "n1").await, Some(ahead));
+    assert_eq!(issuance(store, "n1").await, Some(ahead));
     registry.delete(&kinds::NODE, "", "n1", &delete).await.unwrap();
-    assert_eq!(issuance(&store, "n1").await.unwrap().revoked_ms, ahead.issued_ms);
+    assert_eq!(issuance(store, "n1").await.unwrap().revoked_ms, ahead.issued_ms);
 
     let mut held = registry.delete(&kinds::NODE, "", "n2", &delete).await.unwrap().object.value();
-    assert_eq!(issuance(&store, "n2").await, None);
+    assert_eq!(issuance(store, "n2").await, None);
     held["metadata"]["finalizers"] = json!([]);
     registry.update(held, &write).await.unwrap();
-    assert!(issuance(&store, "n2").await.unwrap().revoked_ms > 0);
+    assert!(issuance(store, "n2").await.unwrap().revoked_ms > 0);
 }

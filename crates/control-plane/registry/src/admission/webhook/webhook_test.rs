@@ -7,13 +7,11 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::authentication::v1::UserInfo;
 use parking_lot::Mutex;
 use quorate_objects::kinds;
-use quorate_store::{Consistency, MemoryStore};
 use serde_json::{Value, json};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::breaker::{Breaker, Circuit, PAUSE};
 use crate::remote::{Destination, Remote, Target};
-use crate::{ListOptions, Registry, RegistryOptions, Warnings, WriteOptions};
+use crate::{RegistryOptions, WriteOptions, testing};
 
 /// A fake webhook server whose behaviour depends on the request path. Records the paths called.
 #[derive(Default)]
@@ -61,30 +59,24 @@ impl Remote for Fake {
 }
 
 struct Fixture {
-    registry: Registry,
+    master: testing::Fixture,
     fake: Arc<Fake>,
-    _stop: DropGuard,
 }
 
 impl Fixture {
     async fn start() -> Self {
-        let cancel = CancellationToken::new();
-        let options = RegistryOptions::default();
-        let registry = Registry::start(MemoryStore::new(), options, cancel.clone());
-        registry.wait_synced(Duration::from_secs(20)).await.unwrap();
-        registry.ensure_system_objects(Some(1)).await.unwrap();
+        let master = testing::fixture_with(RegistryOptions::default()).await;
         let fake = Arc::new(Fake::default());
-        registry.set_remote(fake.clone());
-        Self { registry, fake, _stop: cancel.drop_guard() }
+        master.registry.set_remote(fake.clone());
+        Self { master, fake }
     }
 
     /// Returns the stored object and its warnings, once the cache has it.
     async fn create(&self, value: Value) -> Result<(Value, String), String> {
-        let options = WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() };
-        let created = Box::pin(self.registry.create(value, &options)).await;
+        let options = testing::with_warnings();
+        let created = Box::pin(self.master.registry.create(value, &options)).await;
         let created = created.map_err(|error| error.to_string())?;
-        let all = ListOptions::default();
-        self.registry.list(&kinds::NODE, None, &all, Consistency::Linearizable).await.unwrap();
+        self.master.sync().await;
         Ok((created.value(), options.warnings.take().join("\n")))
     }
 
@@ -219,7 +211,9 @@ async fn circuit_breaker_is_per_user_and_namespace() {
             WriteOptions { user: user.map(Arc::new), dry_run: true, ..WriteOptions::default() };
         let mut map = object("ConfigMap", name, "web");
         map["metadata"]["namespace"] = namespace.into();
-        Box::pin(fixture.registry.create(map, &options)).await.map_err(|error| error.to_string())
+        Box::pin(fixture.master.registry.create(map, &options))
+            .await
+            .map_err(|error| error.to_string())
     };
     for user in [Some("alice"), None] {
         for _ in 0..2 {
@@ -241,10 +235,11 @@ async fn longer_timeout_resumes_a_suspended_webhook() {
         assert!(error.contains("/picky?timeout=1s: context deadline exceeded"), "{error}");
     }
     fixture.create(object("ConfigMap", "quick", "web")).await.unwrap_err();
-    let stored = fixture.registry.cache().list(&kinds::VALIDATING_WEBHOOK_CONFIGURATION, None);
+    let stored =
+        fixture.master.registry.cache().list(&kinds::VALIDATING_WEBHOOK_CONFIGURATION, None);
     let mut configuration = stored[0].value();
     configuration["webhooks"][0]["timeoutSeconds"] = 10.into();
-    fixture.registry.update(configuration, &WriteOptions::default()).await.unwrap();
-    fixture.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    fixture.master.update(configuration).await.unwrap();
+    fixture.master.sync().await;
     fixture.create(object("ConfigMap", "quick", "web")).await.unwrap();
 }
