@@ -55,7 +55,7 @@ check_migrated_objects() {
     check "the settings are migrated" eventually has '.spec | .encryptPodNetwork and .acme != null' quorate get clusterconfig cluster
 }
 
-way_back() { quorate status | grep -oP 'quorate snapshot restore \K/\S+\.snapshot'; }
+way_back() { quorate status | grep -oP 'an offline restore of \K/\S+\.snapshot'; }
 no_way_back() { local status && status=$(quorate status) && ! grep MigrationBackupKept <<<"$status"; }
 
 check_way_back() {

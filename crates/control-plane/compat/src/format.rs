@@ -122,9 +122,9 @@ pub async fn report_way_back(
 fn way_back(master: &str, file: &str) -> Finding {
     let cause = format!("{master} keeps {file}, the state from before the migration");
     MIGRATION_BACKUP_KEPT.finding(Subject::master(master), cause).with_remedy(format!(
-        "the way back is `quorate snapshot restore {file}` with the earlier release, which loses \
-         all later changes (docs/reference/upgrades.md, \"The way back\"); delete the file once you \
-         no longer need it"
+        "the way back is an offline restore of {file} with the earlier release \
+         (docs/reference/upgrades.md, \"The way back\"). It loses all later changes, and needs the \
+         volumes of that time, so prune none; delete the file once you no longer need it"
     ))
 }
 

@@ -85,7 +85,7 @@ async fn the_way_back_is_named_until_its_file_is_deleted() {
     let (sender, mut shown) = mpsc::unbounded_channel();
     let backups = Backups::new(store.clone(), options);
     tokio::spawn(report_way_back(store, backups, move |findings| sender.send(findings).unwrap()));
-    let command = format!("quorate snapshot restore {}", file.display());
+    let command = format!("an offline restore of {}", file.display());
     assert!(shown.recv().await.unwrap()[0].remedy.contains(&command));
     std::fs::remove_file(file).unwrap();
     assert!(shown.recv().await.unwrap().is_empty());

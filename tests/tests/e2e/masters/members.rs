@@ -372,7 +372,7 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
             if version < 4 {
                 wait_for("the way back", WAIT_TIMEOUT, async || {
                     let status = at(cluster, &master, &["status"]).await?.ok()?;
-                    has(&status, &["quorate snapshot restore ", "_pre-migration.snapshot"])
+                    has(&status, &["an offline restore of ", "_pre-migration.snapshot"])
                 })
                 .await?;
             }

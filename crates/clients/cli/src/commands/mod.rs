@@ -97,7 +97,7 @@ pub enum AdminCommand {
     /// and clears the NOSPACE alarm. Current objects are kept; watchers that lag behind must
     /// relist.
     Compact(cluster::compact::Compact),
-    /// Plan and finalize an upgrade
+    /// Plan, apply and finalize an upgrade
     Upgrade(cluster::upgrade::Upgrade),
 }
 

@@ -13,7 +13,7 @@ pub(super) fn findings(seen: &Observations, consensus: &Consensus<'_>) -> Vec<Fi
     for (master, verdict) in seen.masters.iter().zip(&consensus.masters) {
         findings.extend(master.status.known().into_iter().flat_map(alarms));
         findings.extend(failure(seen, master, verdict, consensus));
-        findings.extend(broken_links(verdict, consensus));
+        findings.extend(broken_links(seen, verdict, consensus));
     }
     if !consensus.rivals.is_empty() {
         let names = consensus.rivals.join(", ");
@@ -141,14 +141,34 @@ fn with_witness(down: Finding, seen: &Observations) -> Finding {
         .with_remedy("check the network and firewalls between the masters, and its log")
 }
 
-fn broken_links(master: &MasterVerdict, consensus: &Consensus<'_>) -> Vec<Finding> {
+/// The masters whose release does not support the cluster's version. The others refuse them.
+fn outdated(seen: &Observations) -> Vec<&str> {
+    let answers = seen.masters.iter().filter_map(|it| Some((it.name.as_str(), it.status.known()?)));
+    let current = answers.clone().map(|(_, status)| status.cluster_version).max().unwrap_or(0);
+    answers
+        .filter(|(_, status)| status.newest_cluster_version.max(1) < current)
+        .map(|(name, _)| name)
+        .collect()
+}
+
+fn broken_links(
+    seen: &Observations,
+    master: &MasterVerdict,
+    consensus: &Consensus<'_>,
+) -> Vec<Finding> {
     let is_cut_off = |other: &&MasterVerdict| {
         master.unreachable_peers.contains(&other.name)
             && (other.reachable || is_behind_broken_link(other, consensus))
     };
     let finding = |other: &MasterVerdict| {
         let cause = format!("{} cannot reach {} on the peer port", master.name, other.name);
-        codes::MASTER_LINK_DOWN.finding(Subject::master(&master.name), cause)
+        let finding = codes::MASTER_LINK_DOWN.finding(Subject::master(&master.name), cause);
+        match outdated(seen).into_iter().find(|name| *name == master.name || *name == other.name) {
+            Some(name) => finding.with_remedy(format!(
+                "{name} runs a release that is too old for this cluster: upgrade it"
+            )),
+            None => finding,
+        }
     };
     consensus.masters.iter().filter(is_cut_off).map(finding).collect()
 }

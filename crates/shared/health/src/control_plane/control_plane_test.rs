@@ -116,6 +116,17 @@ fn a_follower_takes_its_broken_link_for_neither_a_death_nor_a_lost_quorum() {
 }
 
 #[test]
+fn a_master_that_is_too_old_is_not_blamed_on_the_network() {
+    let mut seen = cluster(3);
+    let old = status(&mut seen, 3);
+    (old.cluster_version, old.newest_cluster_version) = (3, 3);
+    probe(&mut seen, 1).unreachable.push("m3".into());
+    let findings = evaluate(&seen).findings;
+    let link = findings.iter().find(|one| one.code == "MasterLinkDown").unwrap();
+    assert!(link.remedy.starts_with("m3 runs a release that is too old"), "{link:?}");
+}
+
+#[test]
 fn a_master_needs_a_status_but_no_probe() {
     assert_eq!(three(|it| it.masters[2].probe = Seen::Unsupported), "healthy 1:");
     assert_eq!(three(|it| it.masters[2].status = Seen::Unsupported), "degraded 0: MasterDown/m3");

@@ -11,7 +11,7 @@ use quorate_objects::duration;
 use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{CliError, OLDEST_CLUSTER_VERSION, Result};
 use crate::operation;
 use crate::output::{JsonFormat, print};
 
@@ -80,6 +80,7 @@ async fn finalize(context: &Context, dry_run: bool) -> Result<ExitCode> {
     let done = context.client()?.finalize_upgrade(dry_run).await?;
     let (from, to) = (done.previous_version, done.cluster_version);
     print::line(&match (from == to, dry_run) {
+        (true, _) if to < OLDEST_CLUSTER_VERSION => return Err(CliError::TooOld(to)),
         (true, _) => format!("the cluster version is already {to}"),
         (false, true) => {
             format!("the cluster version can be raised from {from} to {to} (dry run)")

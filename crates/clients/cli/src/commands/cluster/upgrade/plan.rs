@@ -67,7 +67,10 @@ impl Plan {
             version: node.version.clone(),
             outdated: is_older(&node.version, target),
         });
-        let safe = ordered.iter().filter(|it| report.verdict.can_lose(&[it.name.as_str()]).is_ok());
+        let can_roll = report.cluster_version >= OLDEST_CLUSTER_VERSION;
+        let safe = ordered
+            .iter()
+            .filter(|it| can_roll && report.verdict.can_lose(&[it.name.as_str()]).is_ok());
         let mut plan = Self {
             target_version: target.to_owned(),
             cluster_version: report.cluster_version,
@@ -82,6 +85,7 @@ impl Plan {
         (plan.step, plan.next, plan.advice) = plan.next_step(report, newest);
         if matches!(plan.step, Step::Masters | Step::Agents)
             && report.masters.iter().all(|master| master.serving)
+            && report.nodes.iter().all(|node| node.ready)
         {
             plan.advice = format!(
                 "install {target} on every machine, and run `quorate upgrade apply`. Or by hand: {}",

@@ -87,13 +87,15 @@ fn apply_is_named_where_it_works() {
         |versions: &[&str]| Plan::new(&cluster(versions), NEW).advice.contains("upgrade apply");
     assert!(names_apply(&[OLD; 3]));
     assert!(!names_apply(&[NEW; 3]));
+    let with_unready_node = Report { nodes: vec![Default::default()], ..cluster(&[OLD; 3]) };
+    assert!(!Plan::new(&with_unready_node, NEW).advice.contains("upgrade apply"));
     assert!(!names_apply(&[OLD, "", OLD, OLD, OLD]));
 }
 
 #[test]
 fn an_old_cluster_gets_both_ways_forward() {
     let plan = Plan::new(&Report { cluster_version: 3, ..cluster(&[OLD; 3]) }, NEW);
-    assert!(plan.step == Step::Wait && plan.next.is_empty());
+    assert!(plan.step == Step::Wait && plan.next.is_empty() && plan.safe_to_restart.is_empty());
     assert!(plan.advice.contains("upgrade finalize") && plan.advice.contains("stop all masters"));
 }
 
