@@ -75,4 +75,3 @@ fn a_container_without_its_pod_is_found() {
     assert!(violations(&ORPHANS, &evidence(&["u", "v"])).is_empty());
     assert_eq!(violations(&ORPHANS, &evidence(&["v"])).len(), 1);
 }
-

@@ -70,4 +70,3 @@ async fn options_must_match_the_method() {
     let error = nodes.logs_link(exec_request().1).await.unwrap_err();
     assert!(error.message().contains("options of this method"), "{error}");
 }
-

@@ -64,4 +64,3 @@ pub async fn measure(
     });
     Ok(())
 }
-
