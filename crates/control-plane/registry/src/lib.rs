@@ -25,6 +25,7 @@ mod probe_reports;
 mod registry;
 pub mod remote;
 mod sealer;
+mod token_clock;
 mod txn;
 mod volume_protection;
 mod warnings;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use quorate_objects::Kind;
 use quorate_store::Consistency;
-use tokio::time::Instant;
 
 use crate::cache::Cache;
 use crate::cache::listing::{ListRange, sort_key};
@@ -13,39 +12,12 @@ use crate::error::RegistryError;
 use crate::object::Object;
 use crate::options::{ListOptions, ListRevision};
 use crate::registry::{Registry, check_fields};
+use crate::token_clock::STAMP_MARK;
 
 /// Kubernetes' tokens last five to ten minutes.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(300);
-/// Precedes the stamp of a token. Masters of 0.4 read both as a part of the last object's name. They
-/// continue at the same object, because a comma sorts before every character of a DNS name.
-const STAMP_MARK: &str = ",/";
 /// Names in these groups can have characters that sort before a comma, so their tokens get no stamp.
 const UNSTAMPED_GROUPS: [&str; 2] = ["certificates.k8s.io", "rbac.authorization.k8s.io"];
-
-/// Stamps continue tokens with this process's monotonic clock, so no wall clock affects their age.
-pub(crate) struct TokenClock {
-    id: u32,
-    start: Instant,
-}
-
-impl Default for TokenClock {
-    fn default() -> Self {
-        Self { id: rand::random(), start: Instant::now() }
-    }
-}
-
-impl TokenClock {
-    fn stamp(&self, token: &str) -> String {
-        format!("{token}{STAMP_MARK}{}.{}", self.id, self.start.elapsed().as_secs())
-    }
-
-    /// `None` unless this process has stamped the token.
-    fn age(&self, token: &str) -> Option<Duration> {
-        let (id, issued) = token.split_once(STAMP_MARK)?.1.split_once('.')?;
-        let issued = Duration::from_secs(issued.parse().ok()?);
-        (id.parse::<u32>() == Ok(self.id)).then(|| self.start.elapsed().saturating_sub(issued))
-    }
-}
 
 /// The result of a list request.
 #[derive(Clone, Debug)]

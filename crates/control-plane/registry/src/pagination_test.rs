@@ -9,6 +9,7 @@ use serde_json::json;
 use super::*;
 use crate::object::ObjectKey;
 use crate::testing;
+use crate::token_clock::TokenClock;
 
 const NAMESPACES: [&str; 3] = ["a", "a-b", "b"];
 
@@ -161,9 +162,9 @@ async fn token_expires_in_idle_cluster() {
 
 #[test]
 fn other_masters_accept_stamped_token() {
-    let issuer = TokenClock { id: 1, start: Instant::now() };
+    let issuer = TokenClock::default();
     let token = issuer.stamp("7:default/web");
-    assert_eq!(TokenClock { id: 2, ..issuer }.age(&token), None);
+    assert_eq!(TokenClock::default().age(&token), None);
     assert_eq!(Page::parse(&token).unwrap().name, "web");
     // What 0.4 takes for the name sorts between that object and the next possible one.
     let (_, name) = token.split_once('/').unwrap();

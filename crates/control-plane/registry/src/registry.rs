@@ -61,7 +61,7 @@ pub(crate) struct Inner {
     /// Weak for the same reason.
     pub volume_agents: parking_lot::Mutex<Option<Weak<dyn VolumeAgents>>>,
     pub webhooks: Webhooks,
-    pub token_clock: crate::pagination::TokenClock,
+    pub token_clock: crate::token_clock::TokenClock,
     /// See [`Registry::has_caught_up`].
     pub caught_up: AtomicBool,
     /// See [`Registry::failed`].

@@ -71,7 +71,7 @@ impl Registry {
                 aggregator: parking_lot::Mutex::default(),
                 volume_agents: parking_lot::Mutex::default(),
                 webhooks: crate::admission::webhook::Webhooks::default(),
-                token_clock: crate::pagination::TokenClock::default(),
+                token_clock: crate::token_clock::TokenClock::default(),
                 caught_up: false.into(),
                 failure,
             }),
