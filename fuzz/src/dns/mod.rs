@@ -13,11 +13,6 @@ mod upstream;
 #[path = "../../../crates/node/network/src/dns/zone.rs"]
 mod zone;
 
-/// Only building records needs this, and the target's zone is given.
-mod compose {
-    pub const PROJECT_LABEL: &str = "";
-}
-
 use std::net::Ipv4Addr;
 use std::sync::LazyLock;
 
