@@ -29,8 +29,11 @@ pub(crate) fn prune_steps() -> Vec<Step> {
 /// migration, it would put intact backups in doubt.
 pub(super) fn can_check(nodes: &[Arc<Node>], record: &Record) -> bool {
     let home = nodes.iter().find(|one| one.metadata.name == record.node);
-    home.is_none_or(|home| makes_backups(home))
-        && nodes.iter().any(|one| node::is_ready(one) && makes_backups(one))
+    home.is_none_or(|home| makes_backups(home)) && has_reader(nodes)
+}
+
+fn has_reader(nodes: &[Arc<Node>]) -> bool {
+    nodes.iter().any(|one| node::is_ready(one) && makes_backups(one))
 }
 
 /// A node that sees the repository. A local directory is only on the node that has written it.
@@ -76,7 +79,10 @@ async fn ask(run: &Run, doing: &str, node: Option<&str>, action: Action) -> Step
 /// Updates the record from the repository, and returns the size of each series if asked to.
 async fn check(run: &Run, sizes: bool) -> StepResult<Vec<Leftover>> {
     let outcome = match ask(run, "checking the repository", None, Action::Check { sizes }).await {
-        Err(StepError::Failed(why)) => Outcome { error: Some(why), ..Outcome::default() },
+        // Without any node to ask, the failure says nothing about the backups.
+        Err(StepError::Failed(why)) if has_reader(&run.context().list(None)) => {
+            Outcome { error: Some(why), ..Outcome::default() }
+        }
         other => other?,
     };
     let mut stored = StoredRecord::of_repository(run)?;

@@ -239,6 +239,19 @@ async fn a_check_withdraws_backups_that_it_cannot_see() {
 }
 
 #[tokio::test]
+async fn a_check_without_a_ready_node_leaves_the_backups_confirmed() {
+    let (cluster, _leader, agents) = start(options()).await;
+    *agents.outcome.lock() = listing(&["aa"]);
+    assert_eq!(operate(&cluster, back_up()).await, None);
+    cluster.silence(&["n1", "n2"], true);
+    let is_ready =
+        |one: &serde_json::Value| node::is_ready(&serde_json::from_value(one.clone()).unwrap());
+    cluster.until("no node is ready", |c| !c.list(&kinds::NODE).iter().any(is_ready)).await;
+    assert!(operate(&cluster, check()).await.is_some());
+    assert_eq!(record(&cluster).check_error, None);
+}
+
+#[tokio::test]
 async fn a_terminating_claim_is_backed_up_and_its_record_outlives_it() {
     let (cluster, _leader, agents) = start(options()).await;
     *agents.outcome.lock() = listing(&["aa"]);
