@@ -10,8 +10,8 @@ use quorate_store::{MemberId, Store as _};
 use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
 
 /// Sends a peer query from member `i`, and returns the answers sorted by member ID.
-async fn asked(cluster: &Cluster, i: usize, patience: Duration) -> Vec<(MemberId, Bytes)> {
-    let mut answers = cluster.store(i).ask_members(Bytes::from_static(b"who"), patience).await;
+async fn asked(cluster: &Cluster, i: usize, timeout: Duration) -> Vec<(MemberId, Bytes)> {
+    let mut answers = cluster.store(i).ask_members(Bytes::from_static(b"who"), timeout).await;
     answers.sort();
     answers
 }
