@@ -34,6 +34,10 @@ pub struct Spec {
     /// Whether pod traffic between nodes uses WireGuard. A change starts an Operation, and is reverted
     /// if that fails. Omitting it changes nothing.
     pub encrypt_pod_network: Option<bool>,
+    /// Whether nodes keep on disk the Secrets that their pods mount as files, so that those pods start
+    /// after a reboot without a master. A stolen disk then reveals these Secrets. Needs cluster version 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_secrets_on_nodes: Option<bool>,
 }
 
 /// What is in effect.
