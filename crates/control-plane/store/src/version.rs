@@ -14,7 +14,7 @@ pub const OLDEST_VERSION: ClusterVersion = 1;
 /// The oldest version at which masters serve. A cluster below it is migrated first.
 pub const SERVING_VERSION: ClusterVersion = 4;
 /// The newest version that this binary supports.
-pub const NEWEST_VERSION: ClusterVersion = 4;
+pub const NEWEST_VERSION: ClusterVersion = 5;
 
 /// Behaviour that needs a cluster version. Up to [`SERVING_VERSION`], these only decide how the
 /// entries of an old log are applied.
@@ -26,17 +26,27 @@ pub enum Feature {
     RequestIdAge,
     /// The state can be replaced by that of a snapshot while the cluster runs.
     LiveRestore,
+    /// Operations of the type `Reboot`.
+    Reboots,
+    /// The cluster settings that release 0.5 adds.
+    Settings,
 }
 
 impl Feature {
+    /// The first version that has it.
+    #[must_use]
+    pub fn since(self) -> ClusterVersion {
+        match self {
+            Self::EssentialWrites | Self::RequestIdAge => 2,
+            Self::LiveRestore => 3,
+            Self::Reboots | Self::Settings => 5,
+        }
+    }
+
     /// Whether a cluster at `version` may use this feature.
     #[must_use]
     pub fn is_enabled(self, version: ClusterVersion) -> bool {
-        let since = match self {
-            Self::EssentialWrites | Self::RequestIdAge => 2,
-            Self::LiveRestore => 3,
-        };
-        version >= since
+        version >= self.since()
     }
 }
 

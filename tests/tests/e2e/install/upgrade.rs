@@ -17,7 +17,7 @@ use serde_json::Value;
 /// Names the binary of the previous release.
 const OLD_BINARY: &str = "QUORATE_OLD_BIN";
 /// The newest cluster version of the binary under test.
-const NEW_CLUSTER_VERSION: u64 = 4;
+const NEW_CLUSTER_VERSION: u64 = 5;
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const NODES: [&str; 2] = ["n1", "n2"];
 /// Pods that must run untouched from beginning to end.
@@ -105,7 +105,7 @@ impl Upgrade {
             .cluster
             .run_to_exit(master, &self.old)
             .await?
-            .fails_with(&["cluster version 4", "use a newer release"])?;
+            .fails_with(&["cluster version 5", "use a newer release"])?;
         println!("old binary on a finalized directory: {}", last_line(&refusal));
         self.cluster.start_with(master, &self.new)
     }

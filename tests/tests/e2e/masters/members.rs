@@ -368,7 +368,7 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
                 ensure!(release["status"]["number"] == 1, "{release}");
             }
             let current = at(cluster, &master, &["version", "-o", "json"]).await?.json()?;
-            ensure!(current["clusterVersion"] == newest, "{current}");
+            ensure!(current["clusterVersion"] == version.max(4), "{current}");
             if version < 4 {
                 wait_for("the way back", WAIT_TIMEOUT, async || {
                     let status = at(cluster, &master, &["status"]).await?.ok()?;
@@ -378,6 +378,8 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
             }
             at(cluster, &master, &["upgrade", "finalize", "--dry-run"]).await?.ok()?;
             at(cluster, &master, &["upgrade", "finalize"]).await?.ok()?;
+            let current = at(cluster, &master, &["version", "-o", "json"]).await?.json()?;
+            ensure!(current["clusterVersion"] == newest, "{current}");
             at(cluster, &master, &["create", "namespace", "after"]).await?.ok()?;
             master.child.kill().await?;
         }

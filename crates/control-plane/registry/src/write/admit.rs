@@ -41,6 +41,9 @@ impl Registry {
         if options.user.is_some() {
             size::check(kind, new, old)?;
         }
+        if kind.is_own() {
+            Box::pin(self.check_version(kind, new)).await?;
+        }
         strategy::of(kind).check(self, candidate)?;
         self.admitter().validate(kind, subresource, old, new)?;
         options.admit(subresource, old, new)?;

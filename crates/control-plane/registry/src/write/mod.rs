@@ -22,6 +22,7 @@ pub(crate) mod status_metadata;
 mod status_quantities;
 mod strategy;
 pub mod succession;
+mod version_gate;
 
 use std::sync::Arc;
 
