@@ -86,6 +86,7 @@ async fn describe(client: &Client, kind: &Kind, value: &Value, w: &mut Writer) -
         "Service" => workload::service(client, value, w).await?,
         "Node" => node::describe(client, value, w).await?,
         "CertificateSigningRequest" => signing_request::describe(value, w),
+        "Secret" => secret(value, w),
         _ => generic(value, w),
     }
     Ok(())
@@ -99,6 +100,23 @@ fn metadata(value: &Value, w: &mut Writer) {
         map.remove(quorate_objects::last_applied::ANNOTATION);
     }
     w.map("Annotations", Some(&annotations));
+}
+
+/// As in kubectl, the size of each value stands for the value.
+fn secret(value: &Value, w: &mut Writer) {
+    metadata(value, w);
+    w.field("Type", text(value, "/type"));
+    let sizes = value["data"].as_object().into_iter().flatten().map(|(key, encoded)| {
+        let digits = encoded.as_str().unwrap_or_default().trim_end_matches('=').len();
+        vec![format!("{key}:"), format!("{} bytes", digits * 3 / 4)]
+    });
+    let rows: Vec<Vec<String>> = sizes.collect();
+    if rows.is_empty() {
+        w.field("Data", "<none>");
+    } else {
+        w.line("Data:");
+        w.table(&rows);
+    }
 }
 
 /// Kinds without a view of their own: everything but what was shown already.
