@@ -33,6 +33,6 @@ pub use loopback::loopback_identity;
 pub use profile::{FRONT_PROXY, NODE_LIFETIME, NODE_PREFIX, NODES, Profile, USER_LIFETIME, USERS};
 pub use revocations::Revocations;
 pub use signing_request::{KeyUsages, SigningRequest, is_certificate_chain};
-pub use site::{SiteCertificate, site_key, site_request};
+pub use site::{SiteCertificate, check_site_key, site_key, site_request};
 pub use tls::{MASTERS, Subject, Tls, is_key_pair};
 pub use token_key::token_key;

@@ -1,7 +1,11 @@
 //! Certificates of web sites, which an outside CA issues: their keys, requests and contents.
 
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::public_key::PublicKey;
 
 use crate::CertificateError;
 use crate::bundle::first_der;
@@ -70,6 +74,31 @@ pub fn site_request(key_pem: &str, hosts: Vec<String>) -> Result<Vec<u8>, Certif
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = DistinguishedName::new();
     Ok(params.serialize_request(&KeyPair::from_pem(key_pem)?)?.der().to_vec())
+}
+
+/// Checks that a private key belongs to the first certificate of a chain, both in PEM. Unlike
+/// [`crate::is_key_pair`], it accepts what only other servers can use, such as P-521 and X.509 v1.
+///
+/// # Errors
+/// What is wrong, without any of the key's text.
+pub fn check_site_key(chain: &[u8], key: &[u8]) -> Result<(), &'static str> {
+    const NO_CERTIFICATE: &str = "failed to find a certificate in PEM format";
+    let der = CertificateDer::from_pem_slice(chain).map_err(|_| NO_CERTIFICATE)?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).map_err(|_| NO_CERTIFICATE)?;
+    let key = PrivateKeyDer::from_pem_slice(key)
+        .map_err(|_| "failed to find a private key in PEM format, without a passphrase")?;
+    let public = certificate.public_key();
+    let matches = if let Ok(signer) = any_supported_type(&key) {
+        signer.public_key().is_some_and(|derived| derived.as_ref() == public.raw)
+    } else {
+        // An RSA key contains its modulus, and an EC key its public point.
+        let part: &[u8] = match public.parsed() {
+            Ok(PublicKey::RSA(rsa)) => rsa.modulus,
+            _ => &public.subject_public_key.data,
+        };
+        !part.is_empty() && key.secret_der().windows(part.len()).any(|window| window == part)
+    };
+    if matches { Ok(()) } else { Err("the private key does not match the first certificate") }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod basics;
 mod client_config;
 mod clients;
 mod contexts;
+mod create_secret;
 mod credentials;
 mod custom_resources;
 mod dashboard;
@@ -64,5 +65,5 @@ fn grpc() -> Result<()> {
 
 #[test]
 fn kubectl() -> Result<()> {
-    suite::run(Options::default(), [kubectl::cases()])
+    suite::run(Options::default(), [create_secret::cases(), kubectl::cases()])
 }

@@ -1,13 +1,18 @@
-//! The `create` command: creates objects from manifests, or a Deployment, Job, CronJob, Namespace
-//! or ConfigMap from flags. Also the flags shared by all commands that write objects.
+//! The `create` command: creates objects from manifests, or a Deployment, Job, CronJob, Namespace,
+//! ConfigMap or Secret from flags. Also the flags shared by all commands that write objects.
 
-use std::path::{Path, PathBuf};
+mod data;
+mod secret;
+
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use quorate_client::{Client, WriteOptions};
 use serde_json::{Value, json};
 
+use self::data::Data;
+use self::secret::Secret;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::json;
@@ -20,7 +25,7 @@ use crate::resource::{self, Target, kind_of, reference};
 #[command(subcommand_negates_reqs = true)]
 pub struct Create {
     #[command(subcommand)]
-    what: Option<Resource>,
+    what: Option<What>,
     /// Manifest files or directories, or - for standard input
     #[arg(long, short, value_name = "FILE", required = true)]
     filename: Vec<PathBuf>,
@@ -41,6 +46,15 @@ pub struct WriteFlags {
     /// Output format: json, yaml, name, jsonpath=TEMPLATE or custom-columns=SPEC
     #[arg(long, short)]
     pub output: Option<Format>,
+}
+
+#[derive(Subcommand, Debug)]
+enum What {
+    #[command(flatten)]
+    Resource(Resource),
+    /// Create a secret
+    #[command(subcommand)]
+    Secret(Secret),
 }
 
 #[derive(Subcommand, Debug)]
@@ -112,8 +126,9 @@ enum Resource {
         /// Add a key with a literal value; can be repeated
         #[arg(long, value_name = "KEY=VALUE")]
         from_literal: Vec<String>,
-        /// Add a key with the content of a file; the key defaults to the file name
-        #[arg(long, value_name = "[KEY=]FILE")]
+        /// Add a key with the content of a file, or one for each file of a directory; the key
+        /// defaults to the file name
+        #[arg(long, value_name = "[KEY=]PATH")]
         from_file: Vec<String>,
         #[command(flatten)]
         write: WriteFlags,
@@ -123,7 +138,10 @@ enum Resource {
 impl Create {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         self.check()?;
-        if let Some(what) = self.what {
+        if let Some(What::Secret(secret)) = &self.what {
+            return secret.run(context).await.map(|()| ExitCode::SUCCESS);
+        }
+        if let Some(What::Resource(what)) = self.what {
             let client = context.client()?;
             let (value, write) = what.object(&client, context.namespace()).await?;
             return write.create(&client, value).await.map(|()| ExitCode::SUCCESS);
@@ -295,25 +313,10 @@ fn container_name(image: &str) -> String {
 
 fn config_data(literals: &[String], files: &[String]) -> Result<Value> {
     let mut data = json!({});
-    let mut add = |key: &str, text: String| {
-        if data.get(key).is_some() {
-            return Err(CliError::local(format!("cannot add key {key:?}: it already exists")));
-        }
+    for (key, bytes) in Data::read(literals, files)?.entries {
+        let text = String::from_utf8(bytes)
+            .map_err(|_| CliError::local(format!("cannot add key {key:?}: it is not UTF-8")))?;
         data[key] = Value::String(text);
-        Ok(())
-    };
-    for literal in literals {
-        let (key, text) = literal.split_once('=').ok_or_else(|| {
-            CliError::local(format!("invalid literal source {literal:?}, expected key=value"))
-        })?;
-        add(key, text.to_owned())?;
-    }
-    for file in files {
-        let name = Path::new(file).file_name().unwrap_or_default().to_string_lossy();
-        let (key, path) = file.split_once('=').unwrap_or((&name, file));
-        let text = std::fs::read_to_string(path)
-            .map_err(|e| CliError::local(format!("cannot read {path}: {e}")))?;
-        add(key, text)?;
     }
     Ok(data)
 }
