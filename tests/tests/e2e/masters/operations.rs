@@ -65,7 +65,7 @@ impl Rig {
                 (None, format!("volume move {CLAIM} --to {to}"))
             }
             Type::UndoRestore => (None, format!("volume restore {CLAIM} --undo --yes")),
-            Type::CheckBackups | Type::PruneBackups | Type::Upgrade => {
+            Type::CheckBackups | Type::PruneBackups | Type::Upgrade | Type::Reboot => {
                 anyhow::bail!("{type_:?} has nothing to undo")
             }
             Type::Deploy => (None, self.write_project(&(self.observe(type_).await?.0 + "x"))?),

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::define::define;
-pub use super::operation_spec::{BackUp, Move, Restore, Spec, StoredSpec, Type, Work};
+pub use super::operation_spec::{BackUp, Move, Reboot, Restore, Spec, StoredSpec, Type, Work};
 use crate::error::{Errors, FieldError};
 use crate::kind::{Typed, kind};
 
@@ -88,10 +88,26 @@ pub struct Status {
     pub inconsistent_backup: Option<String>,
     /// When a move stopped the pods.
     pub stop_time: Option<Time>,
-    /// The key's ID, the CA's certificate, the PV or the setting that it introduces. Upgrade: whose turn it is.
+    /// The key's ID, the CA's certificate, the PV or the setting that it introduces. Upgrade, Reboot: whose turn it is.
     pub next: Option<String>,
-    /// The one that it replaces.
+    /// The one that it replaces. Reboot: the boot ID with which the machine's turn began.
     pub previous: Option<String>,
+    /// Reboot: the machines that are not done yet, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<String>,
+    /// Reboot: the workloads on the machine when its turn began.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub workloads: Vec<Workload>,
+}
+
+/// A workload before a reboot.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Workload {
+    /// NAMESPACE/KIND/NAME.
+    pub name: String,
+    /// Its ready pods on all nodes.
+    pub ready: u32,
 }
 
 /// A line of an operation's log.

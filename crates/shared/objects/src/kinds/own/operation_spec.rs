@@ -11,9 +11,10 @@ use crate::error::{Errors, FieldError};
 use crate::validation::names;
 
 const MAX_CLAIMS: usize = 32;
+const MAX_MACHINES: usize = 5000;
 const MAX_REMOVED: usize = 200;
 const MAX_REQUEST_BYTES: usize = 200;
-const MIN_UPGRADE_SECONDS: u32 = 5;
+const MIN_RESTART_SECONDS: u32 = 5;
 
 /// What to do, and whether to stop. It converts from and to [`StoredSpec`] without loss.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -57,6 +58,7 @@ pub enum Work {
     Upgrade {
         timeout_seconds: Option<u32>,
     },
+    Reboot(Reboot),
     /// Fields that fit no type. They are kept so that validation can name the wrong ones.
     Invalid(Box<StoredSpec>),
 }
@@ -91,6 +93,16 @@ pub struct Move {
     pub timeout_seconds: Option<u32>,
 }
 
+/// The settings of a rolling reboot.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Reboot {
+    pub machines: Option<Vec<String>>,
+    pub all: Option<bool>,
+    pub required: Option<bool>,
+    pub dry_run: Option<bool>,
+    pub timeout_seconds: Option<u32>,
+}
+
 impl Work {
     /// `None` if it is invalid.
     #[must_use]
@@ -110,6 +122,7 @@ impl Work {
             Self::DecryptNetwork { .. } => Type::DecryptNetwork,
             Self::Deploy { .. } => Type::Deploy,
             Self::Upgrade { .. } => Type::Upgrade,
+            Self::Reboot(_) => Type::Reboot,
             Self::Invalid(_) => return None,
         })
     }
@@ -138,11 +151,18 @@ impl Work {
     pub fn timeout_seconds(&self) -> Option<u32> {
         match self {
             Self::MoveVolumes(Move { timeout_seconds, .. })
+            | Self::Reboot(Reboot { timeout_seconds, .. })
             | Self::EncryptNetwork { timeout_seconds }
             | Self::DecryptNetwork { timeout_seconds }
             | Self::Upgrade { timeout_seconds } => *timeout_seconds,
             _ => None,
         }
+    }
+
+    /// Whether it is a reboot, and not the dry run of one.
+    #[must_use]
+    pub fn reboots(&self) -> bool {
+        matches!(self, Self::Reboot(settings) if settings.dry_run != Some(true))
     }
 }
 
@@ -163,6 +183,7 @@ pub enum Type {
     DecryptNetwork,
     Deploy,
     Upgrade,
+    Reboot,
 }
 
 impl Type {
@@ -219,11 +240,17 @@ pub struct StoredSpec {
     /// PruneBackups: the names of what to delete, from the VolumeBackup's `status.leftovers`. Without any,
     /// it only updates that list.
     remove: Option<Vec<String>>,
-    /// MoveVolumes: only check that the move is possible.
+    /// Reboot: the names of nodes or masters.
+    machines: Option<Vec<String>>,
+    /// Reboot: every machine, instead of `machines`.
+    all: Option<bool>,
+    /// Reboot: leave out the machines without the file /var/run/reboot-required.
+    required: Option<bool>,
+    /// MoveVolumes, Reboot: only check that it is possible.
     dry_run: Option<bool>,
     /// MoveVolumes: how long the pods may be stopped; 900 by default. EncryptNetwork, DecryptNetwork:
     /// how long the nodes may take for each step; 60 by default. Upgrade: how long each master or agent may
-    /// take to be healthy again; 300 by default.
+    /// take to be healthy again; 300 by default. Reboot: the same for each machine; 1200 by default.
     timeout_seconds: Option<u32>,
 }
 
@@ -269,6 +296,13 @@ impl StoredSpec {
             }
             Type::Deploy => Work::Deploy { project: self.project.take().unwrap_or_default() },
             Type::Upgrade => Work::Upgrade { timeout_seconds: self.timeout_seconds.take() },
+            Type::Reboot => Work::Reboot(Reboot {
+                machines: self.machines.take(),
+                all: self.all.take(),
+                required: self.required.take(),
+                dry_run: self.dry_run.take(),
+                timeout_seconds: self.timeout_seconds.take(),
+            }),
         }
     }
 
@@ -289,6 +323,9 @@ impl StoredSpec {
             Work::PruneBackups { remove, .. } => Self { remove, ..base },
             Work::FinishCARotation { force } => Self { force, ..base },
             Work::Deploy { project } => Self { project: Some(project), ..base },
+            Work::Reboot(Reboot { machines, all, required, dry_run, .. }) => {
+                Self { machines, all, required, dry_run, ..base }
+            }
             Work::Invalid(stored) => *stored,
             _ => base,
         }
@@ -310,12 +347,28 @@ impl StoredSpec {
             ("lostNode", rest.lost_node.is_some()),
             ("request", rest.request.is_some()),
             ("force", rest.force.is_some()),
+            ("machines", rest.machines.is_some()),
+            ("all", rest.all.is_some()),
+            ("required", rest.required.is_some()),
             ("dryRun", rest.dry_run.is_some()),
             ("timeoutSeconds", rest.timeout_seconds.is_some()),
         ];
         for (field, _) in settings.into_iter().filter(|(_, is_set)| *is_set) {
             let text = format!("does not apply to the type {type_:?}");
             errors.push(FieldError::forbidden(format!("spec.{field}"), text));
+        }
+    }
+
+    fn validate_machines(&self, errors: &mut Errors) {
+        let machines = self.machines.as_deref().unwrap_or_default();
+        if machines.is_empty() && self.all != Some(true) {
+            errors.required("spec.machines", "name the machines, or set spec.all");
+        } else if !machines.is_empty() && self.all == Some(true) {
+            errors.push(FieldError::forbidden("spec.all", "cannot be combined with spec.machines"));
+        }
+        errors.at_most("spec.machines", machines.len(), MAX_MACHINES);
+        for (index, name) in machines.iter().enumerate().take(MAX_MACHINES) {
+            errors.check(format!("spec.machines[{index}]"), Some(name), names::dns1123_subdomain);
         }
     }
 
@@ -333,9 +386,13 @@ impl StoredSpec {
         if type_.has_claims() && claims.is_empty() {
             errors.required("spec.claims", "name a PVC");
         }
-        if type_ == Type::Upgrade && self.timeout_seconds.is_some_and(|it| it < MIN_UPGRADE_SECONDS)
+        if type_ == Type::Reboot {
+            self.validate_machines(errors);
+        }
+        if matches!(type_, Type::Upgrade | Type::Reboot)
+            && self.timeout_seconds.is_some_and(|it| it < MIN_RESTART_SECONDS)
         {
-            let text = format!("must be at least {MIN_UPGRADE_SECONDS} for an upgrade");
+            let text = format!("must be at least {MIN_RESTART_SECONDS} for an upgrade or a reboot");
             errors.push(FieldError::forbidden("spec.timeoutSeconds", text));
         }
         let is_move = type_ == Type::MoveVolumes;

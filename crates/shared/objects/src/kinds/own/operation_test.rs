@@ -25,6 +25,27 @@ fn errors_name_the_field() {
 }
 
 #[test]
+fn a_reboot_names_its_machines_or_asks_for_all() {
+    let errors = |mut spec: Value| {
+        spec["type"] = json!("Reboot");
+        let mut object = operation(spec);
+        object["metadata"]["namespace"] = json!(super::CLUSTER_NAMESPACE);
+        wrong(object)
+    };
+    assert!(errors(json!({"all": true, "required": true, "dryRun": true})).is_empty());
+    for (spec, path) in [
+        (json!({"required": true}), "spec.machines"),
+        (json!({"machines": [], "all": false}), "spec.machines"),
+        (json!({"machines": ["a"], "all": true}), "spec.all"),
+        (json!({"machines": ["a", "b c"]}), "spec.machines[1]"),
+        (json!({"all": true, "timeoutSeconds": 4}), "spec.timeoutSeconds"),
+    ] {
+        let errors = errors(spec);
+        assert!(errors.len() == 1 && errors[0].starts_with(&format!("{path}: ")), "{errors:?}");
+    }
+}
+
+#[test]
 fn a_spec_is_stored_as_it_was_written() {
     for (spec, is_valid) in [
         (json!({"type": "BackUpVolume", "claims": ["a"], "verify": false, "cancel": false}), true),
