@@ -38,6 +38,48 @@ pub struct Spec {
     /// after a reboot without a master. A stolen disk then reveals these Secrets. Needs cluster version 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_secrets_on_nodes: Option<bool>,
+    /// Where the leader uploads cluster backups. `quorate backup enable` sets it, and stores the S3 key
+    /// for its endpoint and bucket. Needs cluster version 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupSpec>,
+}
+
+/// The destination of cluster backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupSpec {
+    /// s3://BUCKET/PREFIX
+    pub url: String,
+    /// https://HOST:PORT of a server other than AWS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// The bucket's region; us-east-1 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+}
+
+impl BackupSpec {
+    fn validate(&self, errors: &mut Errors) {
+        let is_plain = |text: &str, more: &str| {
+            (1..=512).contains(&text.len())
+                && text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
+        };
+        let path = self.url.strip_prefix("s3://").filter(|path| is_plain(path, "-._/"));
+        if path.is_none_or(|path| path.split('/').any(|part| ["", ".", ".."].contains(&part))) {
+            let rule = "must be s3://BUCKET/PREFIX, of letters, digits and -._/";
+            errors.invalid("spec.backup.url", &self.url, rule);
+        }
+        let is_url = |url: &str| {
+            let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
+            host.is_some_and(|host| is_plain(host, "-._:/[]"))
+        };
+        if let Some(endpoint) = self.endpoint.as_ref().filter(|url| !is_url(url)) {
+            errors.invalid("spec.backup.endpoint", endpoint, "must be https://HOST[:PORT]");
+        }
+        if let Some(region) = self.region.as_ref().filter(|name| !is_plain(name, "-._")) {
+            errors.invalid("spec.backup.region", region, "must be a name such as eu-central-1");
+        }
+    }
 }
 
 /// What is in effect.
@@ -87,6 +129,9 @@ pub struct NetworkStatus {
 impl Typed for ClusterConfig {
     fn validate(&self, errors: &mut Errors) {
         errors.one_of("metadata.name", self.metadata.name.as_deref(), &[NAME]);
+        if let Some(backup) = &self.spec.backup {
+            backup.validate(errors);
+        }
         let Some(acme) = &self.spec.acme else { return };
         if !acme.directory.starts_with("https://") {
             errors.invalid("spec.acme.directory", &acme.directory, "must be an https:// URL");
