@@ -59,9 +59,10 @@ async fn a_failed_operation_reverts_the_spec() {
 }
 
 #[tokio::test]
-async fn deleting_the_object_keeps_the_acme_settings() {
+async fn deleting_the_object_keeps_the_settings() {
     let cluster = Cluster::new(0).await;
-    let spec = json!({"acme": {"directory": "https://a.test", "termsAccepted": true}});
+    let mut spec = json!({"acme": {"directory": "https://a.test", "termsAccepted": true}});
+    spec["keepSecretsOnNodes"] = json!(true);
     let before = set_spec(&cluster, spec).await;
     let controller = ClusterConfigs::new(cluster.context());
     cluster.resync(&controller).await;
