@@ -107,7 +107,9 @@ async fn list(context: &Context, as_json: bool) -> Result<()> {
 async fn now(context: &Context) -> Result<()> {
     let (client, mut problems) = (context.client()?, Vec::new());
     let (mut any_has_url, mut leader_without_url) = (false, None);
-    for master in client.members().await? {
+    let (masters, mut made, mut uploaded) = (client.members().await?, 0, false);
+    let total = masters.len();
+    for master in masters {
         let name = &master.name;
         let create = async {
             // The long timeout is for the work, not for a master that is unreachable.
@@ -119,7 +121,7 @@ async fn now(context: &Context) -> Result<()> {
             Ok(answers) => answers,
             Err(error) => {
                 let remedy = super::members::standby_remedy(&master);
-                problems.push(format!("{name}: {error}{remedy}"));
+                problems.push(format!("{name} made none: {error}{remedy}"));
                 continue;
             }
         };
@@ -128,6 +130,8 @@ async fn now(context: &Context) -> Result<()> {
         } else if status.role == "leader" {
             leader_without_url = Some(name.clone());
         }
+        made += 1;
+        uploaded |= !created.uploaded_url.is_empty();
         let backup = created.backup.unwrap_or_default();
         let (revision, size) = (backup.revision, bytes(backup.bytes));
         print::line(&format!("{name}: revision {revision}, {size}, in {}", backup.location))?;
@@ -143,7 +147,22 @@ async fn now(context: &Context) -> Result<()> {
             "nothing was uploaded: give the leader, {name}, the --backup-url of the other masters"
         ));
     }
-    if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::local(format!("{}\n  {}", summary(made, total, uploaded), problems.join("\n  "))))
+}
+
+/// What a run with problems has achieved.
+fn summary(made: usize, total: usize, uploaded: bool) -> String {
+    if made == 0 {
+        return "no master made a backup:".to_owned();
+    }
+    let upload = if uploaded { ", and one was uploaded" } else { "" };
+    format!(
+        "{made} of {total} masters made a backup{upload}. Each is complete, and can restore the \
+         cluster. But:"
+    )
 }
 
 fn to_json(backup: &v1::Backup) -> Value {
@@ -160,4 +179,18 @@ fn render(backups: &[v1::Backup], now: i64) -> String {
         table::row(&[&it.master, &age, &it.revision, &size, &it.reason, &it.location])
     });
     table::with_headings(&headings, rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partial_failure_says_what_was_made() {
+        assert!(
+            summary(2, 3, true).starts_with("2 of 3 masters made a backup, and one was uploaded")
+        );
+        assert!(!summary(3, 3, false).contains("uploaded"));
+        assert!(summary(0, 3, false).starts_with("no master made a backup"));
+    }
 }

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use quorate_client::{ClientError, ClusterFile, Code};
+use quorate_health::applications::codes::APPLICATIONS_NOT_OBSERVED;
 use quorate_health::control_plane::codes::{
     BACKUPS_ONLY_ON_MASTERS, CLUSTER_NOT_OBSERVED, MASTER_DOWN, NO_QUORUM,
 };
@@ -48,6 +49,10 @@ pub fn account_for_refusals(verdict: &mut Verdict, members: &[MasterResponse]) {
         let has_refused = refusals.iter().any(|(name, _)| **name == finding.subject.name);
         !(finding.is(&NO_QUORUM) || finding.is(&MASTER_DOWN) && has_refused)
     });
+    for finding in verdict.findings.iter_mut().filter(|it| it.is(&APPLICATIONS_NOT_OBSERVED)) {
+        finding.cause =
+            "the state of nodes and applications is unknown: authentication failed".to_owned();
+    }
     let why = error.message.lines().next().unwrap_or_default();
     let cause =
         format!("the state of the masters is unknown: authentication with {name} failed ({why})");

@@ -26,8 +26,7 @@ pub fn render(report: &Report) -> String {
     };
     line(&format!("Leader:    {leader}"));
     line(&format!("Masters:   {}", master_count(report)));
-    let stale = if report.quorum { "" } else { " (last known state)" };
-    line(&format!("Nodes:     {} of {} ready{stale}", report.nodes_ready, report.nodes_total));
+    line(&format!("Nodes:     {}", node_count(report)));
     line(&format!("Tolerance: {}", tolerance(report)));
     if let Some(what_if) = &report.what_if {
         let hint = if what_if.critical { "; see `quorate whatif`" } else { "" };
@@ -114,6 +113,14 @@ fn master_count(report: &Report) -> String {
         count => format!(" ({count} unreachable)"),
     };
     format!("{reachable} of {total} reachable{}{learners}{down}", plus(standbys, "standby"))
+}
+
+fn node_count(report: &Report) -> String {
+    if report.masters.iter().all(|master| !master.reachable) {
+        return "unknown".to_owned();
+    }
+    let stale = if report.quorum { "" } else { " (last known state)" };
+    format!("{} of {} ready{stale}", report.nodes_ready, report.nodes_total)
 }
 
 fn encryption(report: &Report) -> String {

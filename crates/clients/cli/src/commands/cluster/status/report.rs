@@ -60,6 +60,8 @@ pub struct Report {
     pub nodes_ready: usize,
     pub nodes_total: usize,
     pub nodes: Vec<Node>,
+    /// Whether nodes could not be listed, so that `nodes` is incomplete.
+    pub nodes_unknown: bool,
     /// Whether nodes or pods could not be listed, so that `nodes` counts no pods.
     pub pods_unknown: bool,
     /// What is wrong and what to do, one sentence each.
@@ -291,6 +293,7 @@ pub fn build(
         nodes_ready: counts.map_or(ready, |answer| answer.nodes_ready as usize),
         nodes_total: counts.map_or(nodes.len(), |answer| answer.nodes_total as usize),
         nodes,
+        nodes_unknown: listed.is_none(),
         pods_unknown: listed.is_none() || pods.is_none(),
         problems,
         warnings,

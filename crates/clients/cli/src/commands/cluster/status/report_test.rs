@@ -96,7 +96,7 @@ fn all_well() {
 fn without_a_list_of_nodes_the_health_is_unknown() {
     let status = StatusResponse { nodes_ready: 2, nodes_total: 3, ..answer("m1", "leader", 5) };
     let r = observing(status, |seen| seen.nodes = Seen::Unknown("forbidden".into()));
-    assert_eq!((r.nodes_ready, r.nodes_total), (2, 3));
+    assert_eq!((r.nodes_ready, r.nodes_total, r.nodes_unknown), (2, 3, true));
     assert_eq!(r.health, "degraded");
     let r = observing(answer("m1", "leader", 5), |seen| seen.nodes = Seen::default());
     assert!(render(&r).starts_with("Cluster id: unknown\n") && r.problems.len() == 1, "{r:?}");
@@ -249,6 +249,7 @@ fn all_dead() {
     let r = report(vec![dead("m1"), dead("m2"), dead("m3")]);
     assert_eq!(r.health, "unavailable");
     assert!(r.problems[0].starts_with("no master is reachable"), "{:?}", r.problems);
+    assert!(render(&r).contains("\nNodes:     unknown\n"));
     assert!(!render(&r).contains("no quorum"), "that is unknown");
     assert!(r.problems[0].ends_with("`quorate up --dir /c`"), "{:?}", r.problems);
 }
@@ -264,7 +265,10 @@ fn refused_credentials_are_no_lost_quorum() {
         assert_eq!(r.problems.len(), 2, "{:?}", r.problems);
         assert!(r.problems[0].starts_with("m3 is unreachable"), "{:?}", r.problems);
         assert!(r.problems[1].contains(why), "{:?}", r.problems);
-        assert!(render(&r).starts_with("Cluster unknown: unknown\nLeader:    unknown\n"));
+        let text = render(&r);
+        assert!(text.starts_with("Cluster unknown: unknown\nLeader:    unknown\n"), "{text}");
+        assert!(text.contains("\nNodes:     unknown\n"), "{text}");
+        assert!(!text.contains("no master is reachable"), "{text}");
 
         // The masters that accept the credentials speak for the cluster.
         let r = report(vec![refusing("m1"), dead("m2"), alive("m3", "follower")]);
@@ -362,6 +366,7 @@ fn nodes_and_their_pods() {
     assert_eq!(names, [("n1", "Ready"), ("n2", "NotReady"), ("n3", "Unknown")]);
     assert_eq!((r.nodes[0].pods, r.nodes[0].pods_ready), (2, 1));
     assert_eq!((r.nodes_ready, r.nodes_total, r.health), (1, 3, "degraded"));
+    assert!(!r.nodes_unknown);
     assert!(r.problems[0].contains("node n2 is NotReady (lost)"), "{:?}", r.problems);
     assert!(r.problems[1].ends_with("start it with `quorate up --dir /c`"), "{:?}", r.problems);
 }

@@ -65,6 +65,9 @@ async fn show_plan(context: &Context, output: Option<JsonFormat>) -> Result<Exit
         Some(JsonFormat::Json) => print::json(&plan)?,
         None => print::text(&plan.render())?,
     }
+    if report.quorum && report.nodes_unknown {
+        return Err(CliError::local(format!("the plan is incomplete: {}", plan::NODES_UNKNOWN)));
+    }
     Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

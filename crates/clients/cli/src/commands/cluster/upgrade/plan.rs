@@ -8,6 +8,8 @@ use crate::commands::release::is_older;
 use crate::error::OLDEST_CLUSTER_VERSION;
 use crate::output::table;
 
+pub const NODES_UNKNOWN: &str = "the nodes could not be listed: retry as an administrator";
+
 /// The state of an upgrade, and its next step.
 #[derive(Debug, Serialize)]
 pub struct Plan {
@@ -85,6 +87,7 @@ impl Plan {
         (plan.step, plan.next, plan.advice) = plan.next_step(report, newest);
         if matches!(plan.step, Step::Masters | Step::Agents)
             && report.masters.iter().all(|master| master.serving)
+            && !report.nodes_unknown
             && report.nodes.iter().all(|node| node.ready)
         {
             plan.advice = format!(
@@ -142,8 +145,8 @@ impl Plan {
         if let Some(Master { name, .. }) = ailing {
             return wait(format!("wait until {name} serves again; see `quorate status`"));
         }
-        if report.nodes.len() < report.nodes_total {
-            return wait("the nodes could not be listed: retry as an administrator".into());
+        if report.nodes_unknown {
+            return wait(NODES_UNKNOWN.to_owned());
         }
         let agents = self.agents.iter().filter(|agent| agent.outdated);
         let agents: Vec<String> = agents.map(|agent| agent.name.clone()).collect();

@@ -78,7 +78,9 @@ fn an_older_binary_plans_no_downgrade() {
 
 #[test]
 fn nodes_that_were_not_listed_do_not_count_as_upgraded() {
-    assert_eq!(next(&Report { nodes_total: 1, ..cluster(&[NEW; 3]) }).0, Step::Wait);
+    assert_eq!(next(&Report { nodes_unknown: true, ..cluster(&[NEW; 3]) }).0, Step::Wait);
+    let plan = Plan::new(&Report { nodes_unknown: true, ..cluster(&[OLD; 3]) }, NEW);
+    assert!(plan.step == Step::Masters && !plan.advice.contains("upgrade apply"), "{plan:?}");
 }
 
 #[test]
