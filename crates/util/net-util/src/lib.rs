@@ -6,10 +6,12 @@ pub mod http1;
 mod origin;
 mod probe;
 mod retry;
+mod retry_after;
 mod severable;
 
 pub use backoff::Backoff;
 pub use origin::{CrossOrigin, check_origin};
 pub use probe::ProbeResult;
 pub use retry::never_sent;
+pub use retry_after::retry_after;
 pub use severable::Severable;
