@@ -189,6 +189,11 @@ define_codes! {
         remedy: "check the receiver, then run `quorate notify test`",
     }
 
+    NOTIFICATION_LOST("NotificationLost", Warning) {
+        meaning: "In the last hour, a message was dropped because a receiver that accepts others kept refusing it.",
+        remedy: "`quorate status --since 24h` shows the findings; look for a filter or size limit at the receiver",
+    }
+
     OBJECT_UNREADABLE("ObjectUnreadable", Warning) {
         meaning: "A stored object cannot be decoded, so its health is not known.",
         remedy: "replace or delete the object",
