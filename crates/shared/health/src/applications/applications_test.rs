@@ -204,6 +204,16 @@ fn a_partly_undone_deploy_counts_until_a_later_one_succeeds() {
 }
 
 #[test]
+fn a_held_service_is_a_finding_before_its_deploy_has_ended() {
+    let operations = listed([json!({"metadata": meta("deploy", 9),
+        "spec": {"type": "Deploy", "project": "site"},
+        "status": {"phase": "Running", "partlyUndone": true, "held": ["db"], "previous": "3"}})]);
+    let text = findings(&Observations { operations, ..cluster() })[0].sentence();
+    assert!(text.contains("with the new version of db; "), "{text}");
+    assert!(text.contains("`quorate compose -p site -n shop rollback 3`"), "{text}");
+}
+
+#[test]
 fn an_image_without_a_backup_has_one_remedy() {
     for problem in ["", pushed_image::NO_DESTINATION, pushed_image::LOCAL_BACKUP] {
         let image =

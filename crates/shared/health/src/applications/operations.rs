@@ -22,16 +22,32 @@ pub(super) fn finding(operation: &Operation) -> Option<Finding> {
 pub(super) fn incomplete_deploys(observed: &Observations) -> Vec<Finding> {
     let all = || items(&observed.operations);
     let finding = |failed: &Operation| {
-        let (project, ended) =
-            (failed.spec.work.project()?, failed.status.completion_time.as_ref()?);
+        let (project, status) = (failed.spec.work.project()?, &failed.status);
         let is_repaired = all().any(|one| {
+            let times = one.status.start_time.as_ref().zip(status.completion_time.as_ref());
             (one.namespace(), &one.spec.work) == (failed.namespace(), &failed.spec.work)
                 && one.status.phase == Phase::Succeeded
-                && one.status.start_time.as_ref().is_some_and(|start| start.0 >= ended.0)
+                && times.is_some_and(|(start, end)| start.0 >= end.0)
         });
-        let why = failed.status.error.as_deref().unwrap_or_default();
-        let text = format!("has left the project {project} between two releases: {why}");
-        (!is_repaired).then(|| about(&codes::DEPLOY_INCOMPLETE, &Subject::of(failed), &text))
+        (!is_repaired).then(|| incomplete(failed, project))
     };
     all().filter(|one| one.status.partly_undone).filter_map(finding).collect()
+}
+
+fn incomplete(failed: &Operation, project: &str) -> Finding {
+    let status = &failed.status;
+    let mut text = format!("has left the project {project} between two releases");
+    if !status.held.is_empty() {
+        text = format!("{text}, with the new version of {}", status.held.join(", "));
+    }
+    if let Some(why) = &status.error {
+        text = format!("{text}: {why}");
+    }
+    let finding = about(&codes::DEPLOY_INCOMPLETE, &Subject::of(failed), &text);
+    let Some(number) = &status.previous else { return finding };
+    finding.with_remedy(format!(
+        "deploy again, or run `quorate compose -p {project} -n {} rollback {number}`; to accept \
+         it, delete the operation",
+        failed.namespace()
+    ))
 }

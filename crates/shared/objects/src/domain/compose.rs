@@ -24,6 +24,15 @@ pub const SPEC_HASH_ANNOTATION: &str = "compose.quorate.dev/spec-hash";
 /// Ingress is missing.
 pub const HOSTS_ANNOTATION: &str = "compose.quorate.dev/hosts";
 
+/// The annotation of a pod template that holds the ID of an image that its name does not pin.
+pub const IMAGE_ID_ANNOTATION: &str = "compose.quorate.dev/image-id";
+
+/// The annotation of a workload whose service states `failure_action: pause`.
+pub const PAUSE_ANNOTATION: &str = "compose.quorate.dev/pause-on-failure";
+
+/// The path of a copied bind mount in its volume. Mounting that hides the volume's own symlinks.
+pub const COPY_SUB_PATH: &str = "content";
+
 /// Every machine has its own version of these and of what is below them.
 #[rustfmt::skip]
 const MACHINE_TREES: [&str; 27] = [

@@ -213,6 +213,9 @@ async fn drive<C: Cluster + Send>(
             store(run, release, |status| (status.phase, status.progress) = (phase, json!(stored)))
                 .await?;
         }
+        if run.status().held != progress.held {
+            record_held(run, release, &progress.held);
+        }
         run.doing(progress.waiting().unwrap_or_default());
         run.set(|status| status.step_error = next.as_ref().err().map(ToString::to_string));
         match next {
@@ -221,6 +224,18 @@ async fn drive<C: Cluster + Send>(
             Ok(Next::Wait) | Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// Makes the mixed state a finding while the other services are still going back.
+fn record_held(run: &Run, release: &Release, held: &[String]) {
+    let mut all = run.context().list::<Release>(Some(run.namespace()));
+    all.retain(|one| {
+        one.spec.project == release.spec.project && one.status.phase == Phase::Succeeded
+    });
+    let previous = all.iter().map(|one| one.status.number).max().map(|number| number.to_string());
+    run.set(|status| {
+        (status.partly_undone, status.held, status.previous) = (true, held.to_vec(), previous);
+    });
 }
 
 fn log_warnings(log: &mut Vec<Line>, warnings: Vec<String>) {

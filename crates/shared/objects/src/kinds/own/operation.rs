@@ -64,6 +64,9 @@ pub struct Status {
     pub committed: bool,
     /// Deploy: some services did not return to the previous release.
     pub partly_undone: bool,
+    /// Deploy: the services that keep their new version, because they may have migrated their data.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<String>,
     /// What it is doing or waiting for.
     pub message: Option<String>,
     /// Why it is or was undone.
@@ -90,7 +93,7 @@ pub struct Status {
     pub stop_time: Option<Time>,
     /// The key's ID, the CA's certificate, the PV or the setting that it introduces. Upgrade, Reboot: whose turn it is.
     pub next: Option<String>,
-    /// The one that it replaces. Reboot: the boot ID with which the machine's turn began.
+    /// The one that it replaces. Deploy: the last successful release, if services are held. Reboot: the boot ID with which the machine's turn began.
     pub previous: Option<String>,
     /// Reboot: the machines that are not done yet, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
