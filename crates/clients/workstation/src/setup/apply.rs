@@ -14,6 +14,7 @@ use quorate_cli::saved_cluster;
 use quorate_client::{Client, ClientOptions, Contexts, JoinToken};
 
 use super::credentials;
+use super::founding::Foundings;
 use super::machine::Docker;
 use super::plan::{Action, Step, gather};
 use super::release::{Release, TRANSFER_TIMEOUT};
@@ -76,11 +77,14 @@ impl Changes<'_> {
     pub async fn form_cluster(&mut self) -> Result<()> {
         let (steps, hosts, master) = (self.steps, self.hosts, self.master);
         if let Some(step) = steps.iter().find(|step| step.action == Action::Init) {
+            let foundings = Foundings::of_user();
+            foundings.begin(self.name, &step.machine)?;
             self.run(step, master, "create the cluster", &["init_cluster"]).await?;
             self.progress.step(&format!("{}: created the cluster", step.machine.name));
             // Before a join can fail, so that a later run without this master creates no second cluster.
             let status = Status::wait(master, "a quorum", |it| it.quorum).await?;
             credentials::save(self.name, master, &status).await?;
+            foundings.end(steps.iter().map(|step| &step.machine))?;
         }
         // Repairs first: a new voter may raise the quorum.
         for action in [Action::Rejoin, Action::Join] {

@@ -16,6 +16,7 @@ use quorate_client::Contexts;
 use quorate_objects::time;
 
 use super::apply::Changes;
+use super::founding::Foundings;
 use super::machine::{Machine, Target};
 use super::plan::{self, Action, Step, gather};
 use super::release::{self, Release};
@@ -103,12 +104,16 @@ impl Setup {
         let name = credentials::context_name(self.name.as_deref(), cluster.as_deref(), selected)?;
         let (master, status) = match cluster {
             Some(_) => self.find_master(&machines, &hosts, &mut progress).await?,
-            None => (0, Status::default()),
+            None => {
+                Foundings::of_user().check(self.name.as_deref(), &machines)?;
+                (0, Status::default())
+            }
         };
         plan::check_cluster_version(&machines, &status, version)?;
         // Before the plan, so that a refused upgrade does not leave the copy of the keys stale.
         if cluster.is_some() && !self.dry_run {
             credentials::save(&name, &hosts[master], &status).await?;
+            Foundings::of_user().end(machines.iter())?;
             progress.step(&format!("Saved the cluster's credentials in the context {name}"));
         }
         let steps = plan::plan(&machines, &status, version, self.masters.map(usize::from))?;

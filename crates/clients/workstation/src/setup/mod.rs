@@ -3,6 +3,7 @@
 mod apply;
 mod command;
 mod credentials;
+mod founding;
 mod machine;
 mod plan;
 mod ports;
