@@ -184,6 +184,7 @@ pub struct NodeProblems {
     pub unenforced_limits: Option<String>,
     /// Whether the agent runs a binary that has been replaced on disk.
     pub binary_replaced: bool,
+    pub restic_missing: bool,
     /// Describes the drill's fault that drains the node, while there is one.
     pub drain: Option<String>,
     /// The runtime's version, set only if it has changed since the agent started.
@@ -278,7 +279,9 @@ pub fn conditions(
         message: Some("the agent runs a binary that has been replaced".to_owned()),
         ..Reported::passed("RestartPending")
     };
+    let no_restic = problems.restic_missing.then(|| Reported::passed("NotInstalled"));
     let optional = [
+        (node::RESTIC_MISSING, no_restic),
         (node::BINARY_REPLACED, problems.binary_replaced.then_some(replaced)),
         (fault::DRAIN_CONDITION, problems.drain.clone().map(drain)),
         (pod_network::HEALTHY, problems.check.clone()),

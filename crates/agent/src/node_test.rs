@@ -71,3 +71,13 @@ fn status_report_repeats_registered_features() {
     let report = status(Vec::new(), &NodeProblems::default(), options.node_address, false);
     assert_eq!(report.declared_features, node.status.unwrap().declared_features);
 }
+
+#[test]
+fn restic_has_a_condition_only_while_it_is_missing() {
+    for restic_missing in [false, true] {
+        let problems = NodeProblems { restic_missing, ..Default::default() };
+        let all = conditions(&problems, &[], Timestamp::UNIX_EPOCH);
+        let found = all.iter().find(|it| it.type_ == node::RESTIC_MISSING);
+        assert_eq!(found.map(|it| it.status.as_str()), restic_missing.then_some("True"));
+    }
+}

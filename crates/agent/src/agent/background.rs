@@ -111,8 +111,8 @@ async fn releasing_sandboxes<T>(cgroups: &PodCgroups, connect: impl Future<Outpu
     }
 }
 
-/// Periodically checks whether the agent's binary has been replaced, and lists the node's Docker
-/// Compose volumes.
+/// Periodically checks whether the agent's binary has been replaced and restic is installed, and
+/// lists the node's Docker Compose volumes.
 pub(crate) fn survey_machine(
     runtime: Arc<dyn Runtime>,
     out: mpsc::Sender<InternalEvent>,
@@ -125,6 +125,7 @@ pub(crate) fn survey_machine(
         loop {
             let replaced = quorate_host::is_binary_replaced().unwrap_or(false);
             let _ = out.send(InternalEvent::BinaryReplaced(replaced)).await;
+            let _ = out.send(InternalEvent::ResticMissing(!quorate_restic::is_installed())).await;
             // On failure the last result is kept; `events` reports that the runtime is down.
             if let Ok(found) = runtime.compose_volumes().await {
                 let _ = out.send(InternalEvent::ComposeVolumes(found)).await;

@@ -15,6 +15,7 @@ pub(crate) enum InternalEvent {
     /// The runtime's name and version in `nodeInfo` format, sent after each reconnection.
     RuntimeVersion(String),
     BinaryReplaced(bool),
+    ResticMissing(bool),
     /// The Docker Compose volumes found on the node.
     ComposeVolumes(ComposeVolumes),
     /// All containers on the node, listed for orphan cleanup.

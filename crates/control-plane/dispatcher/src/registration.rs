@@ -25,8 +25,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Labels in this domain are for administrators, as under Kubernetes' NodeRestriction.
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 /// Conditions that are removed when an agent no longer reports them.
-const OPTIONAL_CONDITIONS: [&str; 5] = [
+const OPTIONAL_CONDITIONS: [&str; 6] = [
     node::BINARY_REPLACED,
+    node::RESTIC_MISSING,
     quorate_objects::fault::DRAIN_CONDITION,
     pod_network::HEALTHY,
     pod_network::ENCRYPTED,

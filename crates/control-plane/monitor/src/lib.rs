@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 pub mod history;
+pub mod ingress;
 pub mod notify;
 mod objects;
 mod rounds;

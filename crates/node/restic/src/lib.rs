@@ -21,7 +21,7 @@ pub use self::draft::{Draft, Plan, Saved};
 pub use self::listing::{Listing, Snapshot};
 pub use self::maintenance::is_damage;
 pub use self::root::Root;
-pub use self::runner::{LONG, Restic, SHORT};
+pub use self::runner::{LONG, Restic, SHORT, is_installed};
 
 /// Why work on a repository failed.
 #[derive(Debug, thiserror::Error)]

@@ -44,6 +44,14 @@ const INHERITED: [&str; 9] = [
     "NO_PROXY",
     "no_proxy",
 ];
+
+/// Whether a command would find restic.
+#[must_use]
+pub fn is_installed() -> bool {
+    // Without PATH, `env` searches these.
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    std::env::split_paths(&path).any(|directory| directory.join("restic").is_file())
+}
 /// `statfs` types of NFS, SMB, CIFS and SMB2. A FUSE or Ceph mount may be served by the cluster.
 const NETWORK_FILE_SYSTEMS: [u32; 4] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42];
 

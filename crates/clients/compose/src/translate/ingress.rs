@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use quorate_objects::acme::{self, MAX_HOSTS};
 use quorate_objects::compose::HOSTS_ANNOTATION;
+use quorate_objects::ingress::CONTROLLER_NAMESPACES;
 use serde_json::{Value, json};
 
 use super::names;
@@ -14,8 +15,6 @@ use crate::model::{Located, NamespaceMode, Protocol, Route};
 
 /// Suffix of the Service and the NetworkPolicy that the Ingress needs.
 const SUFFIX: &str = "-ingress";
-/// Where the Traefik addon and ingress-nginx are installed.
-const CONTROLLER_NAMESPACES: [&str; 2] = ["ingress-nginx", "traefik"];
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 

@@ -65,6 +65,19 @@ define_codes! {
         remedy: "correct the Service, or the ConfigMap kube-system/load-balancer-pool",
     }
 
+    INGRESS_PORT_CLOSED("IngressPortClosed", Warning) {
+        meaning: "An Ingress routes to a port that its Service lacks, or on which a ready pod has \
+                  refused all connections for 2 minutes, or for 15 s if it has a readiness probe.",
+        remedy: "set x-quorate.port, or the Service's targetPort, to the program's port, and have \
+                 the program listen on 0.0.0.0",
+    }
+
+    INGRESS_ROUTES_STALE("IngressRoutesStale", Warning) {
+        meaning: "A ready pod of Traefik or ingress-nginx, in the namespace of that name, has not \
+                  watched Ingresses for 2 minutes. It is noticed only while all masters respond.",
+        remedy: "see the pod's logs, remove the cause, and delete the pod",
+    }
+
     SITE_CERTIFICATE_FAILING("SiteCertificateFailing", Warning) {
         meaning: "A certificate of an Ingress cannot be ordered, renewed or read.",
         remedy: "see `quorate acme status`, or put a valid certificate into the Secret",
@@ -121,6 +134,11 @@ define_codes! {
         meaning: "The last backup of a PVC, scheduled or manual, has failed, or its schedule is \
                   invalid.",
         remedy: "remove the cause, then run `quorate volume backup`",
+    }
+
+    RESTIC_MISSING("ResticMissing", Warning) {
+        meaning: "A node that may have to make a scheduled backup of a PVC has no restic.",
+        remedy: "install the package restic there",
     }
 
     VOLUME_BACKUP_OVERDUE("VolumeBackupOverdue", Warning) {

@@ -3,6 +3,7 @@
 mod certificates;
 pub mod codes;
 pub mod images;
+pub mod ingresses;
 mod jobs;
 pub mod obstacle;
 mod operations;
@@ -41,6 +42,7 @@ pub fn findings(observed: &Observations) -> Vec<Finding> {
     found.extend(jobs::findings(observed));
     found.extend(items(&observed.services).filter_map(|one| services::finding(one, observed.now)));
     found.extend(certificates::findings(observed));
+    found.extend(ingresses::findings(observed));
     found.extend(observed.images.known().into_iter().flat_map(images::findings));
     found.extend(items(&observed.operations).filter_map(operations::finding));
     found.extend(operations::incomplete_deploys(observed));
@@ -100,5 +102,9 @@ fn about(code: &Code, subject: &Subject, predicate: &str) -> Finding {
 
 #[cfg(test)]
 mod applications_test;
+#[cfg(test)]
+mod ingresses_test;
+#[cfg(test)]
+mod volumes_test;
 #[cfg(test)]
 mod workloads_test;

@@ -8,7 +8,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use quorate_objects::own::volume_backup::records;
 use quorate_objects::volume_backup::{OFF, Problem, Record, SCHEDULE};
 use quorate_objects::volume_protection::{CHANGED, Protection, assess, home_node, stranded};
-use quorate_objects::{csi, storage};
+use quorate_objects::{csi, node, storage};
 
 use super::{Nodes, STUCK_SECONDS, codes, has_lasted, is_down, items};
 use crate::model::{Code, Finding, Observations, Subject};
@@ -41,6 +41,11 @@ pub(super) fn findings(observed: &Observations, nodes: &Nodes<'_>) -> Vec<Findin
             found.iter().map(|it| (it.subject.clone(), it.machine.clone())).collect();
         let all = assess(items(claims), items(volumes), items(namespaces), &record_of, *now);
         found.extend(all.iter().flat_map(|one| protection(one, &machines)));
+        let scheduled: BTreeSet<Subject> =
+            all.iter().filter(|one| one.scheduled).map(subject_of).collect();
+        let places = items(claims).filter(|claim| scheduled.contains(&Subject::of(*claim)));
+        let places = places.filter_map(storage::volume_of).map(|it| homes.get(it).copied());
+        found.extend(missing_restic(nodes, &places.collect()));
         let unscheduled: BTreeSet<Subject> =
             all.iter().filter(|one| !one.scheduled).map(subject_of).collect();
         let manual = items(claims).filter(|claim| unscheduled.contains(&Subject::of(*claim)));
@@ -48,6 +53,20 @@ pub(super) fn findings(observed: &Observations, nodes: &Nodes<'_>) -> Vec<Findin
     }
     found.extend(items(&observed.attachments).filter_map(|one| attachment(one, nodes, *now)));
     found
+}
+
+/// `places` has the nodes of the PVCs with a schedule, and `None` if any node may have one.
+fn missing_restic(nodes: &Nodes<'_>, places: &BTreeSet<Option<&str>>) -> Vec<Finding> {
+    let lacking = nodes.iter().filter(|(name, one)| {
+        node::is_ready(one)
+            && node::condition(one, node::RESTIC_MISSING).is_some()
+            && (places.contains(&Some(**name)) || places.contains(&None))
+    });
+    let finding = |name: &str| {
+        let cause = format!("node {name}: restic is not installed, so scheduled backups fail");
+        codes::RESTIC_MISSING.finding(Subject::new("Node", "", name), cause)
+    };
+    lacking.map(|(name, _)| finding(name)).collect()
 }
 
 /// Why a PVC still has no volume. One that only waits for its first pod is in order.

@@ -10,6 +10,8 @@ pub const READY: &str = "Ready";
 pub const RUNTIME_READY: &str = "RuntimeReady";
 /// The condition of an agent whose binary has been replaced on disk. Others do not have it.
 pub const BINARY_REPLACED: &str = "BinaryReplaced";
+/// The condition of an agent that finds no restic. Others do not have it.
+pub const RESTIC_MISSING: &str = "ResticMissing";
 /// The reason of a false [`RUNTIME_READY`] while the agent stops the node's pods for a shutdown.
 pub const SHUTDOWN: &str = "NodeShutdown";
 /// The reason of a false [`READY`] while the agent runs, but its container runtime does not respond.
