@@ -63,6 +63,7 @@ async fn deleting_the_object_keeps_the_settings() {
     let cluster = Cluster::new(0).await;
     let mut spec = json!({"acme": {"directory": "https://a.test", "termsAccepted": true}});
     spec["keepSecretsOnNodes"] = json!(true);
+    spec["backup"] = json!({"url": "s3://bucket"});
     let before = set_spec(&cluster, spec).await;
     let controller = ClusterConfigs::new(cluster.context());
     cluster.resync(&controller).await;

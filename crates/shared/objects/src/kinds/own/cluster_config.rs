@@ -76,7 +76,7 @@ impl BackupSpec {
         if let Some(endpoint) = self.endpoint.as_ref().filter(|url| !is_url(url)) {
             errors.invalid("spec.backup.endpoint", endpoint, "must be https://HOST[:PORT]");
         }
-        if let Some(region) = self.region.as_ref().filter(|name| !is_plain(name, "-._")) {
+        if let Some(region) = self.region.as_ref().filter(|name| !is_plain(name, "-_")) {
             errors.invalid("spec.backup.region", region, "must be a name such as eu-central-1");
         }
     }
