@@ -409,7 +409,8 @@ impl Server {
         };
         let cluster = self.cluster(auth);
         let scheduler = SchedulerServer::new(self.scheduler());
-        let Admin { credentials, encryption, backups, restorer, .. } = self.options.admin.clone();
+        let Admin { credentials, encryption, backups, backup_settings, restorer, .. } =
+            self.options.admin.clone();
         let credentials = CredentialsService { credentials, cancel: cancel.clone() };
         let images = ImagesServer::new(ImagesService::start(nodes.shared()));
         let faults = FaultsService { shared: nodes.shared(), monitor: Arc::clone(&self.monitor) };
@@ -417,7 +418,7 @@ impl Server {
         routes
             .add_service(FaultsServer::new(faults))
             .add_service(FindingsServer::new(self.findings(auth)))
-            .add_service(BackupsServer::new(BackupsService { backups }))
+            .add_service(BackupsServer::new(BackupsService { backups, backup_settings }))
             .add_service(NotificationsServer::new(NotificationsService(self.sender())))
             .add_service(CredentialsServer::new(credentials))
             .add_service(EncryptionServer::new(EncryptionService { encryption }))

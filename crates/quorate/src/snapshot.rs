@@ -44,6 +44,7 @@ pub fn inspect(file: PathBuf) -> Result<SnapshotSummary> {
         key_ids,
         active_key,
         has_volume_backups,
+        backup_url,
         ..
     } = read(&file, None)?;
     let key_ids = key_ids.into_iter().collect();
@@ -54,6 +55,7 @@ pub fn inspect(file: PathBuf) -> Result<SnapshotSummary> {
         key_ids,
         active_key,
         has_volume_backups,
+        backup_url,
     })
 }
 

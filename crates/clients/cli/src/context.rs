@@ -94,6 +94,8 @@ pub struct SnapshotSummary {
     pub active_key: Option<String>,
     /// Whether the cluster had a destination for volume backups.
     pub has_volume_backups: bool,
+    /// The destination of cluster backups in its ClusterConfig.
+    pub backup_url: Option<String>,
 }
 
 /// Which data directory is to be made from which file.

@@ -27,6 +27,7 @@ pub struct Admin {
     pub credentials: Option<Arc<credentials::Credentials>>,
     pub encryption: Option<Arc<encryption::Encryption>>,
     pub backups: Option<Arc<backup::Backups>>,
+    pub backup_settings: Option<Arc<backup::BackupSettings>>,
     pub restorer: Option<Arc<restore::Restorer>>,
     /// The comparison with the other masters.
     pub survey: Option<Arc<survey::Survey>>,
@@ -46,6 +47,9 @@ impl Admin {
         }
         if let Some(backups) = &self.backups {
             backups.report(status);
+        }
+        if let Some(settings) = &self.backup_settings {
+            settings.report(status);
         }
         if let Some(survey) = &self.survey {
             survey.report(status);

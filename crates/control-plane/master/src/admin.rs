@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_admin::Admin;
-use quorate_admin::backup::{BackupOptions, Backups};
+use quorate_admin::backup::{BackupOptions, BackupSettings, Backups};
 use quorate_admin::credentials::{CredentialOptions, Credentials, renew_local, stored_revocations};
 use quorate_admin::encryption::Encryption;
 use quorate_admin::restore::{PauseControllers, Restorer};
@@ -65,13 +65,15 @@ pub(crate) fn start(
     });
     let encryption = Encryption::new(store.clone(), keys.clone());
     let backups = Backups::new(store.clone(), backup);
+    let settings =
+        BackupSettings::new(store.clone(), registry.clone(), keys.clone(), Arc::clone(&backups));
     let pause: PauseControllers = Arc::new(move || {
         let pause = pause.clone();
         Box::pin(async move { Box::new(pause.hold().await) as Box<dyn Send> })
     });
     let restorer = Arc::new(Restorer::new(store.clone(), keys, Arc::clone(&backups), pause));
     tokio::spawn(Arc::clone(&encryption).run(cancel.clone()));
-    tokio::spawn(Arc::clone(&backups).run(cancel.clone()));
+    tokio::spawn(Arc::clone(&settings).run(cancel.clone()));
     tokio::spawn(Arc::clone(&restorer).run(cancel.clone()));
     let survey = Survey::new(store.clone(), registry.clone());
     tokio::spawn(Arc::clone(&survey).run(cancel.clone()));
@@ -81,6 +83,7 @@ pub(crate) fn start(
         credentials,
         encryption: Some(encryption),
         backups: Some(backups),
+        backup_settings: Some(settings),
         restorer: Some(restorer),
     }
 }

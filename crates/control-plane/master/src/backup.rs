@@ -28,8 +28,8 @@ pub struct BackupArgs {
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_KEEP,
           value_parser = clap::value_parser!(u16).range(1..=1_000))]
     backup_keep: u16,
-    /// Also upload backups to s3://BUCKET/PREFIX while this master leads; needs AWS_ACCESS_KEY_ID
-    /// and AWS_SECRET_ACCESS_KEY in the environment
+    /// Upload backups to s3://BUCKET/PREFIX while this master leads, unless `backup enable` has set a
+    /// destination; needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment
     #[arg(long, value_name = "URL")]
     backup_url: Option<String>,
 }

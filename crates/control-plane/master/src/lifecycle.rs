@@ -206,7 +206,7 @@ async fn prepare(
         std::mem::replace(on_ready, Box::new(|| ()))();
         Box::pin(format::migrate(Arc::clone(store), backup.clone())).await;
     }
-    finish_rebuild(&args.data_dir, registry, quorate_compat::reset_record_copy).await;
+    finish_rebuild(&args.data_dir, store, registry, quorate_compat::reset_record_copy).await;
 }
 
 /// Runs `work` before anything is served. Returns the master's end, if that comes first.

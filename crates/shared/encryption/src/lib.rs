@@ -30,8 +30,11 @@ pub const SECRETS_PREFIX: &[u8] = b"/registry/secrets/";
 /// Store key of the etcd API's users, their password hashes and the key that signs their tokens.
 pub const ETCD_AUTH_KEY: &[u8] = b"\0quorate/etcd/auth";
 
+/// Prefix of the store keys of the S3 keys for cluster backups. Written from cluster version 5 on.
+pub const BACKUP_KEYS_PREFIX: &[u8] = b"\0quorate/backup/keys/";
+
 /// Prefixes of all store keys whose values are encrypted.
-pub const PROTECTED_PREFIXES: [&[u8]; 2] = [ETCD_AUTH_KEY, SECRETS_PREFIX];
+pub const PROTECTED_PREFIXES: [&[u8]; 3] = [BACKUP_KEYS_PREFIX, ETCD_AUTH_KEY, SECRETS_PREFIX];
 
 /// Whether the value of `store_key` is encrypted in a cluster that has encryption enabled.
 #[must_use]

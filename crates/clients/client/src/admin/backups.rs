@@ -22,4 +22,23 @@ impl Client {
         let request = v1::CreateBackupRequest {};
         self.call("make a backup", Unsafe, request, rpc!(BackupsClient::new, create)).await
     }
+
+    /// Tests a destination of backups from the master that answers.
+    pub async fn test_backup_destination(
+        &self,
+        destination: v1::BackupDestination,
+    ) -> Result<v1::TestDestinationResponse, ClientError> {
+        let what = "test the destination of backups";
+        self.call(what, Safe, destination, rpc!(BackupsClient::new, test_destination)).await
+    }
+
+    /// Sets or removes the cluster's destination of backups.
+    pub async fn set_backup_destination(
+        &self,
+        destination: Option<v1::BackupDestination>,
+    ) -> Result<v1::SetDestinationResponse, ClientError> {
+        let (what, request) =
+            ("set the destination of backups", v1::SetDestinationRequest { destination });
+        self.call(what, Safe, request, rpc!(BackupsClient::new, set_destination)).await
+    }
 }

@@ -202,6 +202,31 @@ async fn a_rebuilt_cluster_keeps_the_lost_ones_uploads() {
     assert_eq!(fixture.bucket().url_of(&all[0].name), lost.uploaded_url);
 }
 
+#[tokio::test]
+async fn a_new_destination_gets_no_earlier_backup() {
+    let fixture = Fixture::new();
+    let backups = fixture.start(fixture.options());
+    let earlier = backups.create_and_upload().await.unwrap().backup.unwrap();
+    let bucket = fixture.bucket();
+    let remote = || Some(Remote::new(bucket.url(), Ok(bucket.clone()), earlier.revision + 1));
+    backups.configure(remote());
+    assert_eq!(backups.upload_newest().await, Ok(None));
+    fixture.write().await;
+    let made = backups.create_and_upload().await.unwrap().backup.unwrap();
+    assert_eq!(bucket.list().await.unwrap().len(), 1);
+    backups.configure(remote());
+    assert_eq!(status(&backups).last_uploaded_backup, Some(made.created));
+}
+
+#[tokio::test]
+async fn a_probe_leaves_nothing_and_finds_a_wrong_key() {
+    let fixture = Fixture::new();
+    fixture.bucket().probe("test").await.unwrap();
+    assert!(fixture.objects.head(&"prefix/test".into()).await.is_err());
+    let error = bucket_with_wrong_key().probe("test").await.unwrap_err();
+    assert!(error.contains("InvalidAccessKeyId"), "{error}");
+}
+
 #[test]
 fn a_joining_master_gets_only_the_s3_variables() {
     let given = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "s"), ("TOKEN", "other")];
@@ -275,7 +300,7 @@ async fn a_follower_reports_its_wrong_key() {
     let fixture = Fixture::new();
     fixture.store.step_down();
     let backups = fixture.start(fixture.with_bucket());
-    backups.s3.lock().fail("an earlier failure");
+    backups.remote().unwrap().results.lock().fail("an earlier failure");
     let made = backups.create_and_upload().await.unwrap();
     assert_eq!((&*made.uploaded_url, &*made.s3_error), ("", ""));
     assert!(status(&backups).warnings.is_empty());

@@ -5,9 +5,11 @@ mod create;
 mod directory;
 mod download;
 mod name;
+mod remote;
 mod report;
 mod s3;
 mod schedule;
+mod settings;
 mod upload;
 
 use std::path::{Path, PathBuf};
@@ -17,14 +19,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_proto::v1;
 use quorate_store::{HashKv, SharedStore};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 pub use self::download::{check_bucket, download};
 pub use self::s3::Bucket;
+pub use self::settings::BackupSettings;
+pub(crate) use self::settings::{config_key, forget_destination, spec_of};
 
 use self::directory::Directory;
 use self::name::{BackupName, Stored, cluster_tag};
+use self::remote::Remote;
 use crate::{AdminError, Result};
 
 /// Restores a snapshot file (first argument) into a scratch store in a new directory (second
@@ -43,7 +48,7 @@ pub struct BackupOptions {
     pub keep: usize,
     /// Free disk space below which the master goes offline. Backups stay well above it.
     pub disk_reserve: u64,
-    /// Where the leader uploads its backups.
+    /// That of `--backup-url`, which applies while the cluster has no destination.
     pub bucket: Option<Bucket>,
     pub verifier: Verifier,
 }
@@ -67,11 +72,11 @@ pub struct Backups {
     master: String,
     started: Instant,
     local: Mutex<Target>,
-    s3: Mutex<Target>,
+    from_flag: Option<Arc<Remote>>,
+    /// The cluster's destination.
+    configured: watch::Sender<Option<Arc<Remote>>>,
     /// Held while a backup is written and verified.
     creating: Arc<tokio::sync::Mutex<()>>,
-    /// Held during an upload; contains the last backup that was read back from S3 intact.
-    uploading: tokio::sync::Mutex<Option<BackupName>>,
     /// Signals a new local backup to the upload task.
     created: Notify,
 }
@@ -110,6 +115,8 @@ impl Backups {
         let master = name::field(&store.status().name);
         let directory = Directory::new(options.directory.clone(), &master, options.disk_reserve);
         directory.clear_scratch();
+        let remote = |bucket: Bucket| Arc::new(Remote::new(bucket.url(), Ok(bucket), 0));
+        let from_flag = options.bucket.clone().map(remote);
         let backups = Self {
             store,
             options,
@@ -117,9 +124,9 @@ impl Backups {
             master,
             started: Instant::now(),
             local: Mutex::default(),
-            s3: Mutex::default(),
+            from_flag,
+            configured: watch::Sender::new(None),
             creating: Arc::default(),
-            uploading: tokio::sync::Mutex::default(),
             created: Notify::new(),
         };
         let newest = backups.local_backups().unwrap_or_default().pop();
@@ -157,10 +164,17 @@ impl Backups {
     pub async fn list(&self, include_uploaded: bool) -> Result<v1::ListBackupsResponse> {
         let local = self.local_backups().map_err(AdminError::Failed)?;
         let local = local.iter().map(|stored| self.describe_local(stored)).collect();
-        let mut response = v1::ListBackupsResponse { local, ..Default::default() };
-        let Some(bucket) = &self.options.bucket else { return Ok(response) };
-        response.url = bucket.url();
+        let flag_url = self.from_flag.as_ref().map(|remote| remote.url.clone());
+        let mut response = v1::ListBackupsResponse { local, flag_url, ..Default::default() };
+        let Some(remote) = self.remote() else { return Ok(response) };
+        response.url.clone_from(&remote.url);
         if include_uploaded {
+            let bucket = match &remote.bucket {
+                Ok(bucket) => bucket,
+                Err(error) => {
+                    return Ok(v1::ListBackupsResponse { s3_error: error.clone(), ..response });
+                }
+            };
             match self.uploaded_backups(bucket).await {
                 Ok(all) => {
                     let describe = |stored: &Stored| stored.describe(bucket.url_of(&stored.name));
@@ -172,7 +186,7 @@ impl Backups {
         Ok(response)
     }
 
-    /// The variables with which this master reaches S3, as `NAME=VALUE`, for a joining master.
+    /// The variables that go with `--backup-url`, as `NAME=VALUE`, for a joining master.
     #[must_use]
     pub fn s3_variables(&self) -> Vec<String> {
         self.options.bucket.as_ref().map(|bucket| bucket.variables().to_vec()).unwrap_or_default()

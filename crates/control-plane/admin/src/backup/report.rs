@@ -10,13 +10,16 @@ use quorate_proto::v1::StatusResponse;
 
 use super::{Backups, Target};
 
+const URL_FLAG: &str = "--backup-url=";
+
 impl Backups {
     /// Adds the times of the newest backups, the interval, and findings to a master's status.
     pub fn report(&self, status: &mut StatusResponse) {
         let (local, master) = (self.local.lock().clone(), &self.master);
         status.last_backup = local.last_success();
-        status.last_uploaded_backup =
-            self.options.bucket.as_ref().map(|_| self.s3.lock().last_success());
+        let uploads = self.uploads();
+        status.last_uploaded_backup = uploads.as_ref().map(Target::last_success);
+        self.report_destination(status);
         status.backup_interval_seconds = self.options.interval.as_secs();
         let (interval, uptime) = (self.options.interval, self.started.elapsed());
         if let Some(error) = local.error {
@@ -30,19 +33,38 @@ impl Backups {
             let cause = format!("a backup of {master} is overdue: {since}");
             own::report(status, codes::BACKUP_OVERDUE.finding(Subject::master(master), cause));
         }
+        let Some(uploads) = uploads else { return };
         // A former leader no longer uploads, so its newest upload says nothing about the present.
         if self.is_leader() {
-            self.report_uploads(status);
-        } else if let Some(error) = &self.s3.lock().error {
+            self.report_uploads(uploads, status);
+        } else if let Some(error) = &uploads.error {
             let cause = format!("{master} could not upload backups if it led: {error}");
             let finding = codes::BACKUP_UPLOAD_FAILING.finding(Subject::master(master), cause);
             own::report(status, finding);
         }
     }
 
+    /// `None` without a destination.
+    fn uploads(&self) -> Option<Target> {
+        self.remote().map(|remote| remote.results.lock().clone())
+    }
+
+    /// Reports the cluster's destination as the value of the flag, where every release looks for it.
+    fn report_destination(&self, status: &mut StatusResponse) {
+        let Some(configured) = self.configured.borrow().clone() else { return };
+        status.options.retain(|option| !option.starts_with(URL_FLAG));
+        status.options.push(format!("{URL_FLAG}{}", configured.url));
+        if let Some(flag) = &self.from_flag {
+            status.ignored_options.push(format!(
+                "{URL_FLAG}{} is ignored: the cluster has {} from `quorate backup enable`",
+                flag.url, configured.url
+            ));
+        }
+    }
+
     /// Their subject is the cluster, so that they outlast a change of leader.
-    fn report_uploads(&self, status: &mut StatusResponse) {
-        let Target { newest, error, .. } = self.s3.lock().clone();
+    fn report_uploads(&self, uploads: Target, status: &mut StatusResponse) {
+        let Target { newest, error, .. } = uploads;
         if let Some(error) = error {
             let cause = format!("the last backup upload of {} failed: {error}", self.master);
             own::report(status, codes::BACKUP_UPLOAD_FAILING.finding(Subject::cluster(), cause));
@@ -55,12 +77,10 @@ impl Backups {
         }
     }
 
-    /// Adds the backup metrics. The target `s3` is present only with `--backup-url`.
+    /// Adds the backup metrics. The target `s3` is present only with a destination.
     pub fn write_metrics(&self, scrape: &mut Scrape) {
         let mut targets = vec![("local", self.local.lock().clone())];
-        if self.options.bucket.is_some() {
-            targets.push(("s3", self.s3.lock().clone()));
-        }
+        targets.extend(self.uploads().map(|uploads| ("s3", uploads)));
         let label = |target: &str| [("target", target.to_owned())];
         scrape.family(
             "quorate_backup_last_success_timestamp_seconds",
@@ -81,8 +101,8 @@ impl Backups {
         );
         scrape.gauge(
             "quorate_backup_upload_enabled",
-            "Whether this master has --backup-url, and so keeps backups off the cluster's machines.",
-            u64::from(self.options.bucket.is_some()),
+            "Whether this master has a destination in S3, and so keeps backups off the cluster's machines.",
+            u64::from(self.remote().is_some()),
         );
     }
 }

@@ -31,6 +31,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_RETRIES: usize = 4;
 /// Servers return whole XML or HTML documents as errors.
 const MAX_ERROR_CHARS: usize = 400;
+const REMEDY: &str = "check the bucket, its permissions and the AWS_* variables; after a change of \
+                      secrets.env, restart the master";
 
 /// A prefix in an S3 bucket, with the client to reach it.
 #[derive(Clone)]
@@ -42,6 +44,8 @@ pub struct Bucket {
     secrets: Vec<String>,
     /// The `AWS_*` variables that configure the client, as `NAME=VALUE`.
     variables: Vec<String>,
+    /// The end of error messages.
+    remedy: &'static str,
 }
 
 impl fmt::Debug for Bucket {
@@ -77,13 +81,24 @@ impl Bucket {
         // reqwest needs a process-wide provider. The error says that one is installed already.
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
         let objects = builder.build().map_err(|error| format!("invalid S3 settings: {error}"))?;
-        Ok(Self { objects: Arc::new(objects), name, prefix, secrets, variables })
+        Ok(Self { objects: Arc::new(objects), name, prefix, secrets, variables, remedy: REMEDY })
+    }
+
+    pub(super) fn with_remedy(self, remedy: &'static str) -> Self {
+        Self { remedy, ..self }
     }
 
     #[cfg(test)]
     pub(super) fn for_tests(objects: Arc<dyn ObjectStore>) -> Self {
         let (secrets, variables) = (Vec::new(), Vec::new());
-        Self { objects, name: "bucket".to_owned(), prefix: "prefix".into(), secrets, variables }
+        Self {
+            objects,
+            name: "bucket".to_owned(),
+            prefix: "prefix".into(),
+            secrets,
+            variables,
+            remedy: REMEDY,
+        }
     }
 
     pub(super) fn variables(&self) -> &[String] {
@@ -144,11 +159,35 @@ impl Bucket {
             found.update(&chunk.map_err(|error| self.failed("read from", &error))?);
         }
         if found.finish().as_ref() != expected.finish().as_ref() {
-            self.delete(name).await?;
+            self.delete(&key).await?;
             let url = self.url_of(name);
             return Err(format!("{url} differed from the local backup and was deleted"));
         }
         Ok(bytes)
+    }
+
+    /// Lists the prefix, and writes, reads and deletes the object `name` as an upload would.
+    pub(super) async fn probe(&self, name: &str) -> Result<(), String> {
+        const CONTENT: &[u8] = b"A test of `quorate backup enable`; it can be deleted.\n";
+        self.list().await?;
+        let (path, options) = (self.path_of(name), PutMultipartOptions::default());
+        let write = async {
+            let mut upload = self.objects.put_multipart_opts(&path, options).await?;
+            upload.put_part(Bytes::from_static(CONTENT).into()).await?;
+            upload.complete().await
+        };
+        write.await.map_err(|error| self.failed("write to", &error))?;
+        let read = async {
+            let (mut chunks, mut found) = (self.read(name).await?, Vec::new());
+            while found.len() <= CONTENT.len()
+                && let Some(chunk) = chunks.next().await
+            {
+                found.extend(chunk.map_err(|error| self.failed("read from", &error))?);
+            }
+            if found == CONTENT { Ok(()) } else { Err(self.failed("read from", &"wrong content")) }
+        };
+        let read: Result<(), String> = read.await;
+        read.and(self.delete(name).await)
     }
 
     /// Hashes a file and counts its bytes, sending them to `upload` if there is one.
@@ -192,8 +231,8 @@ impl Bucket {
         }
     }
 
-    pub(super) async fn delete(&self, name: &BackupName) -> Result<(), String> {
-        match self.objects.delete(&self.path_of(&name.to_string())).await {
+    pub(super) async fn delete(&self, name: &str) -> Result<(), String> {
+        match self.objects.delete(&self.path_of(name)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failed("delete from", &error)),
         }
@@ -208,9 +247,7 @@ impl Bucket {
         let text = summarize_xml(&text).unwrap_or(text);
         let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let reason: String = line.chars().take(MAX_ERROR_CHARS).collect();
-        let remedy = "check the bucket, its permissions and the AWS_* variables; after a change \
-                      of secrets.env, restart the master";
-        format!("cannot {verb} {}: {reason}; {remedy}", self.url())
+        format!("cannot {verb} {}: {reason}; {}", self.url(), self.remedy)
     }
 
     fn path_of(&self, name: &str) -> ObjectPath {

@@ -20,7 +20,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 impl Backups {
     /// Makes scheduled backups and uploads them until cancelled. Failures are logged, reported in
     /// the master's status, and retried.
-    pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
+    pub(super) async fn run(self: Arc<Self>, cancel: CancellationToken) {
         let (local, uploads) = (Box::pin(self.run_schedule()), Box::pin(self.run_uploads()));
         cancel.run_until_cancelled(futures::future::join(local, uploads)).await;
     }
@@ -53,9 +53,17 @@ impl Backups {
 
     /// A new leader also uploads, so that no change of leader causes a backup to be skipped.
     async fn run_uploads(&self) {
-        if self.options.bucket.is_none() {
-            return;
+        let mut configured = self.configured.subscribe();
+        loop {
+            // A new destination does not wait for an upload to the old one. The sender is in `self`.
+            tokio::select! {
+                () = self.keep_uploading() => {}
+                _ = configured.changed() => {}
+            }
         }
+    }
+
+    async fn keep_uploading(&self) {
         let (mut leadership, mut failures) = (self.store.leadership(), 0);
         loop {
             let has_failed = self.upload_newest().await.is_err();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::name::{self, BackupName, Stored};
+use super::remote::Remote;
 use super::{Backups, Bucket};
 
 /// Limit of one upload with its verification.
@@ -22,29 +23,34 @@ impl Backups {
     }
 
     /// Uploads the newest local backup unless S3 has a newer one, and returns the URL of the newest
-    /// there. `None`: this master has no bucket or no backup, or is a follower, which only lists
-    /// the bucket.
+    /// there. `None`: there is no destination or no backup for it, or this master is a follower,
+    /// which only lists the bucket.
     pub(super) async fn upload_newest(&self) -> Result<Option<String>, String> {
-        let Some(bucket) = &self.options.bucket else { return Ok(None) };
-        let mut verified = self.uploading.lock().await;
+        let Some(remote) = self.remote() else { return Ok(None) };
+        let bucket = remote.bucket.as_ref().map_err(String::clone)?;
+        let mut verified = remote.uploading.lock().await;
         let newest = self.local.lock().newest.clone();
         let Some(name) = newest else { return Ok(None) };
         if !self.is_leader() {
             // So that a wrong key is found before this master leads.
             let listed = bucket.list().await;
-            self.s3.lock().error = listed.as_ref().err().cloned();
+            remote.results.lock().error = listed.as_ref().err().cloned();
             return listed.map(|_| None);
         }
-        let upload = Box::pin(self.upload(bucket, name, &mut verified));
+        let upload = Box::pin(self.upload(&remote, bucket, name, &mut verified));
         let late = |_| Err(format!("timed out after {UPLOAD_TIMEOUT:?}; check the network"));
         match tokio::time::timeout(UPLOAD_TIMEOUT, upload).await.unwrap_or_else(late) {
-            Ok(newest) => {
-                self.s3.lock().succeed(&newest);
+            Ok(None) => {
+                remote.results.lock().error = None;
+                Ok(None)
+            }
+            Ok(Some(newest)) => {
+                remote.results.lock().succeed(&newest);
                 Ok(Some(bucket.url_of(&newest)))
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to upload a backup");
-                self.s3.lock().fail(&error);
+                remote.results.lock().fail(&error);
                 Err(error)
             }
         }
@@ -52,14 +58,18 @@ impl Backups {
 
     async fn upload(
         &self,
+        remote: &Remote,
         bucket: &Bucket,
         name: BackupName,
         verified: &mut Option<BackupName>,
-    ) -> Result<BackupName, String> {
+    ) -> Result<Option<BackupName>, String> {
         let mut uploaded = self.uploaded_backups(bucket).await?;
         let newest = uploaded.last().map(|stored| stored.name.clone());
         if let Some(newer) = newest.as_ref().filter(|newest| **newest > name) {
-            return Ok(newer.clone());
+            return Ok(Some(newer.clone()));
+        }
+        if name.revision < remote.since {
+            return Ok(newest);
         }
         let is_present = newest.as_ref() == Some(&name);
         // An object that is present may be from an attempt that ended before its verification.
@@ -77,11 +87,11 @@ impl Backups {
             *verified = Some(name.clone());
         }
         // The backup counts even if the credentials may not delete.
-        self.s3.lock().succeed(&name);
+        remote.results.lock().succeed(&name);
         for expired in name::expired(&uploaded, self.options.keep, &name) {
-            bucket.delete(&expired).await?;
+            bucket.delete(&expired.to_string()).await?;
         }
-        Ok(name)
+        Ok(Some(name))
     }
 }
 

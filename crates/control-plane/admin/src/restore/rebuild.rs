@@ -1,5 +1,6 @@
 //! The first start of a cluster that `init --from-snapshot` has rebuilt: requests the restore of its
-//! volumes. In a rehearsal, it makes volume backups read-only and removes the receivers.
+//! volumes. In a rehearsal, it makes volume backups read-only, and removes the receivers and the
+//! destination of cluster backups.
 //!
 //! `init` asks for each with a file in the data directory. The master serves nobody and runs no
 //! controller until both are done, so no pod starts on an empty volume and nothing is written to
@@ -16,7 +17,9 @@ use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::volume_backup::{Policy, Restore};
 use quorate_objects::{kinds, own, storage, volume_backup};
 use quorate_registry::{Consistency, DeleteOptions, Registry, WriteOptions};
+use quorate_store::SharedStore;
 
+use crate::backup::forget_destination;
 use crate::{AdminError, Result};
 
 /// The file of `init --restore-volumes`.
@@ -30,19 +33,30 @@ type ResetCopy = fn(&mut PersistentVolumeClaim) -> bool;
 
 /// Does what `init` has asked for, and retries until it succeeds. On any other start it returns at
 /// once.
-pub async fn finish_rebuild(data_dir: &Path, registry: &Registry, reset_copy: ResetCopy) {
-    while let Err(error) = Box::pin(attempt(data_dir, registry, reset_copy)).await {
+pub async fn finish_rebuild(
+    data_dir: &Path,
+    store: &SharedStore,
+    registry: &Registry,
+    reset_copy: ResetCopy,
+) {
+    while let Err(error) = Box::pin(attempt(data_dir, store, registry, reset_copy)).await {
         tracing::warn!(%error, "failed to prepare the volumes of a rebuilt cluster; retrying");
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn attempt(data_dir: &Path, registry: &Registry, reset_copy: ResetCopy) -> Result<()> {
+async fn attempt(
+    data_dir: &Path,
+    store: &SharedStore,
+    registry: &Registry,
+    reset_copy: ResetCopy,
+) -> Result<()> {
     // The pods of a restored webhook cannot be running yet.
     let options = WriteOptions { skip_plugins: true, ..WriteOptions::default() };
     if data_dir.join(REHEARSAL_MARKER).exists() {
         registry.sync_cache(Consistency::Linearizable).await?;
         Box::pin(forbid_writes(registry, &options)).await?;
+        Box::pin(forget_destination(store, registry)).await?;
         Box::pin(remove_receivers(registry)).await?;
         clear(data_dir, REHEARSAL_MARKER)?;
     }

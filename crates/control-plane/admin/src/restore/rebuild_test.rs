@@ -6,12 +6,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
 
-async fn cluster() -> (Registry, DropGuard) {
+async fn cluster() -> (SharedStore, Registry, DropGuard) {
     let cancel = CancellationToken::new();
-    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
+    let store: SharedStore = MemoryStore::new();
+    let registry = Registry::start(store.clone(), RegistryOptions::default(), cancel.clone());
     registry.wait_synced(Duration::from_secs(20)).await.unwrap();
     Box::pin(registry.ensure_system_objects(None)).await.unwrap();
-    (registry, cancel.drop_guard())
+    (store, registry, cancel.drop_guard())
 }
 
 async fn add(registry: &Registry, object: Value) {
@@ -39,32 +40,32 @@ async fn is_held(registry: &Registry, name: &str) -> bool {
 
 #[tokio::test]
 async fn restores_are_requested_once_and_only_on_request() {
-    let ((registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
+    let ((store, registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
     add_claim(&registry, "db", "@daily").await;
     add_claim(&registry, "cache", volume_backup::OFF).await;
     add_claim(&registry, "manual", volume_backup::OFF).await;
     let (metadata, status) =
         (json!({"name": "manual", "namespace": "default"}), json!({"destination": "1"}));
     add(&registry, json!({"apiVersion": "quorate.dev/v1", "kind": "VolumeBackup", "metadata": metadata, "status": status})).await;
-    finish_rebuild(dir.path(), &registry, |_| false).await;
+    finish_rebuild(dir.path(), &store, &registry, |_| false).await;
     assert!(!is_held(&registry, "db").await);
 
     fs::write(dir.path().join(RESTORE_VOLUMES_MARKER), "").unwrap();
-    finish_rebuild(dir.path(), &registry, |_| false).await;
+    finish_rebuild(dir.path(), &store, &registry, |_| false).await;
     assert!(is_held(&registry, "db").await && !is_held(&registry, "cache").await);
     assert!(is_held(&registry, "manual").await);
 
     add_claim(&registry, "later", "@daily").await;
-    finish_rebuild(dir.path(), &registry, |_| false).await;
+    finish_rebuild(dir.path(), &store, &registry, |_| false).await;
     assert!(!is_held(&registry, "later").await);
 }
 
 #[tokio::test]
 async fn a_rehearsal_makes_the_destination_read_only() {
-    let ((registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
+    let ((store, registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
     let marker = dir.path().join(REHEARSAL_MARKER);
     fs::write(&marker, "").unwrap();
-    finish_rebuild(dir.path(), &registry, |_| false).await;
+    finish_rebuild(dir.path(), &store, &registry, |_| false).await;
     assert!(!marker.exists(), "a cluster without a destination must start");
 
     let (namespace, name) = volume_backup::SECRET;
@@ -74,7 +75,7 @@ async fn a_rehearsal_makes_the_destination_read_only() {
     });
     add(&registry, secret).await;
     fs::write(&marker, "").unwrap();
-    finish_rebuild(dir.path(), &registry, |_| false).await;
+    finish_rebuild(dir.path(), &store, &registry, |_| false).await;
     let stored = registry.get(&kinds::SECRET, namespace, name, Consistency::Linearizable).await;
     let secret = stored.unwrap().typed::<Secret>().unwrap();
     assert!(volume_backup::Destination::of(&secret).unwrap().read_only);
@@ -82,13 +83,13 @@ async fn a_rehearsal_makes_the_destination_read_only() {
 
 #[tokio::test]
 async fn only_a_rehearsal_loses_its_receivers() {
-    let ((registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
+    let ((store, registry, _guard), dir) = (cluster().await, tempfile::tempdir().unwrap());
     let (namespace, name) = receivers::SECRET;
     let metadata = json!({"name": name, "namespace": namespace});
     add(&registry, json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata})).await;
     for (marker, is_kept) in [(RESTORE_VOLUMES_MARKER, true), (REHEARSAL_MARKER, false)] {
         fs::write(dir.path().join(marker), "").unwrap();
-        finish_rebuild(dir.path(), &registry, |_| false).await;
+        finish_rebuild(dir.path(), &store, &registry, |_| false).await;
         assert_eq!(registry.cache().get(&kinds::SECRET, namespace, name).is_some(), is_kept);
     }
 }

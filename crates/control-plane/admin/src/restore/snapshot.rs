@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::scope::{self, POD_CIDR, SERVICE_CIDR, Values};
 use super::{Upload, task_failed};
+use crate::backup::{config_key, spec_of};
 use crate::chunk_reader::ChunkReader;
 use crate::{AdminError, Result};
 
@@ -41,6 +42,8 @@ pub struct SnapshotContents {
     pub active_key: Option<String>,
     /// Whether the cluster had a destination for volume backups.
     pub has_volume_backups: bool,
+    /// The destination of cluster backups in its ClusterConfig.
+    pub backup_url: Option<String>,
 }
 
 pub(super) struct Snapshot {
@@ -73,6 +76,7 @@ fn scan(
     let mut contents = SnapshotContents::default();
     let (namespace, name) = volume_backup::SECRET;
     let destination = ObjectKey::new(&kinds::SECRET, namespace, name).store_key();
+    let config = config_key();
     let header = scan_snapshot_file(from, |kv| {
         contents.has_volume_backups |= kv.key == destination;
         let text = || Some(String::from_utf8_lossy(&kv.value).into_owned());
@@ -80,6 +84,8 @@ fn scan(
             contents.pod_cidr = text();
         } else if kv.key == SERVICE_CIDR {
             contents.service_cidr = text();
+        } else if kv.key == config {
+            contents.backup_url = spec_of(&kv.value).map(|spec| spec.url);
         } else if kv.key == ACTIVE_KEY {
             contents.active_key = text();
             contents.key_ids.extend(text());

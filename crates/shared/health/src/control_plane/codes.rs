@@ -206,7 +206,14 @@ define_codes! {
 
     BACKUPS_ONLY_ON_MASTERS("BackupsOnlyOnMasters", Info) {
         meaning: "No master uploads its backups.",
-        remedy: "give the masters --backup-url (docs/backup.md, \"S3\")",
+        remedy: "run `quorate backup enable` (docs/backup.md, \"S3\")",
+    }
+
+    BACKUP_KEY_SHARED("BackupKeyShared", Info) {
+        meaning: "Cluster backups and volume backups have the same S3 key, so root on a node can \
+                  read and delete both.",
+        remedy: "give volume backups a key that is limited to their prefix, and replace this one \
+                 with `quorate backup enable`",
     }
 
     MASTER_WITHOUT_AGENT("MasterWithoutAgent", Info) {

@@ -1,5 +1,5 @@
-//! The `backup` command: lists the masters' verified backups, makes new ones, and downloads them
-//! from S3.
+//! The `backup` command: lists the masters' verified backups, makes new ones, and sends them
+//! to and downloads them from S3.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use quorate_client::v1;
 use quorate_objects::time;
 use serde_json::{Value, json};
 
+use super::backup_destination::{Enable, disable};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::size::bytes;
@@ -17,20 +18,28 @@ use crate::output::{print, table};
 use crate::s3;
 
 /// How long one master may take to make, verify and upload a backup.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
+pub(super) const CREATE_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
 /// Longer than a master waits for S3, so that its error arrives.
 const S3_LIST_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The subcommands of `quorate backup`.
 #[derive(Subcommand, Debug)]
 pub enum Backup {
+    /// Upload the cluster's backups to S3, or change the destination or its key
+    ///
+    /// Tests the destination from every master, changes nothing if that fails, and uploads a first
+    /// backup. Reads AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and optionally AWS_REGION,
+    /// AWS_ENDPOINT_URL, AWS_ALLOW_HTTP and AWS_SESSION_TOKEN. Only the masters receive the key.
+    Enable(Enable),
+    /// Stop the uploads, and remove the S3 key from the cluster; the backups in S3 stay
+    Disable,
     /// List the verified backups on every master and in S3, the oldest first
     List {
         /// Output format
         #[arg(long, short, value_parser = ["json"])]
         output: Option<String>,
     },
-    /// Make and verify a backup on every master; with --backup-url, the leader uploads its own
+    /// Make and verify a backup on every master; with a destination, the leader uploads its own
     Now,
     /// Download a backup from S3; needs no cluster
     ///
@@ -47,6 +56,8 @@ pub enum Backup {
 impl Backup {
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
+            Self::Enable(command) => Box::pin(command.run(context)).await,
+            Self::Disable => Box::pin(disable(context)).await,
             Self::List { output } => list(context, output.is_some()).await,
             Self::Now => now(context).await,
             Self::Download { url, file } => {

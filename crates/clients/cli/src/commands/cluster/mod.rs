@@ -3,6 +3,7 @@
 pub(super) mod acme;
 pub mod addon;
 pub(super) mod backup;
+mod backup_destination;
 pub(super) mod ca;
 pub(super) mod compact;
 pub(super) mod contexts;

@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result, unless_absent};
 use crate::local::file::read_up_to;
 use crate::output::print;
+use crate::s3;
 
 const MAX_PASSWORD_BYTES: u64 = 1024;
 const NOT_CONFIGURED: &str =
@@ -123,14 +124,7 @@ fn set_destination(
     data.insert(Destination::URL_KEY.to_owned(), bytes(url.to_owned()));
     if url.starts_with("s3://") {
         for key in Destination::S3_KEYS {
-            let alias = match key {
-                "AWS_REGION" => "AWS_DEFAULT_REGION",
-                "AWS_ENDPOINT_URL" => "AWS_ENDPOINT",
-                _ => key,
-            };
-            let specific = (key == "AWS_ENDPOINT_URL").then(|| variable("AWS_ENDPOINT_URL_S3"));
-            let values = [specific.flatten(), variable(key), variable(alias)];
-            let value = values.into_iter().flatten().find(|value| !value.is_empty());
+            let value = s3::variable(key, &variable);
             data.extend(value.map(|value| (key.to_owned(), bytes(value))));
         }
     }

@@ -17,7 +17,8 @@ const SCHEME: &str = "s3://";
 #[derive(Args, Debug)]
 pub struct BackupArgs {
     /// Upload the cluster's backups to s3://BUCKET/PREFIX, with the AWS_* variables of secrets.env
-    /// or else of the environment [default: the prefix of an s3:// --from-snapshot]
+    /// or else of the environment [default: the snapshot's destination, or else the prefix of an
+    /// s3:// --from-snapshot]
     #[arg(long, value_name = "URL")]
     backup_url: Option<String>,
     /// Rebuild a cluster from this backup or snapshot, with its CIDRs, a new ID and a new CA. Takes
@@ -32,6 +33,9 @@ pub struct BackupArgs {
     /// The snapshot's cluster is still running: upload no backups, and only read its volume backups
     #[arg(long, requires = "from_snapshot", conflicts_with = "backup_url")]
     rehearsal: bool,
+    /// The destination that the new cluster has from its snapshot, together with the S3 key.
+    #[arg(skip)]
+    inherited_url: Option<String>,
 }
 
 /// A snapshot file on this machine.
@@ -50,10 +54,22 @@ impl BackupArgs {
         self.from_snapshot.as_deref()?.to_str().filter(|source| source.starts_with(SCHEME))
     }
 
-    /// Where the new cluster uploads its backups.
+    /// The `--backup-url` of the new master.
     fn upload_url(&self) -> Option<&str> {
-        let source = self.source_url().filter(|_| !self.rehearsal).map(prefix_of);
-        self.backup_url.as_deref().or(source)
+        let continues = !self.rehearsal && self.inherited_url.is_none();
+        self.backup_url.as_deref().or(self.source_url().filter(|_| continues).map(prefix_of))
+    }
+
+    /// Notes the snapshot's destination, which would override a `--backup-url`.
+    pub fn adopt_destination(&mut self, snapshot: &SnapshotSummary) -> Result<()> {
+        self.inherited_url = snapshot.backup_url.clone().filter(|_| !self.rehearsal);
+        match (&self.backup_url, &self.inherited_url) {
+            (Some(_), Some(url)) => Err(CliError::local(format!(
+                "--backup-url: the snapshot has the destination {url}; omit the flag, and change it \
+                 afterwards with `quorate backup enable`"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// The flag that makes the master upload.
@@ -127,7 +143,7 @@ impl BackupArgs {
 
     /// Tells the operator where backups go, and how volumes come back.
     pub fn advise(&self, machine: &Machine) {
-        match self.upload_url() {
+        match self.inherited_url.as_deref().or(self.upload_url()) {
             Some(url) => eprintln!(
                 "\nBackups are uploaded to {url}. Those of other clusters there are never deleted."
             ),
@@ -135,8 +151,8 @@ impl BackupArgs {
                 eprintln!("\nThis is a rehearsal: the cluster writes no backups to S3.");
             }
             None if self.rebuilds() => eprintln!(
-                "\nThe cluster keeps its backups only on its masters, because it has no \
-                 --backup-url (docs/backup.md, \"S3\")."
+                "\nThe cluster keeps its backups only on its masters, until you run `quorate \
+                 backup enable` (docs/backup.md, \"S3\")."
             ),
             None => {}
         }

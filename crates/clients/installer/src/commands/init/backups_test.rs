@@ -30,6 +30,17 @@ fn uploads_continue_where_the_snapshot_came_from() {
 }
 
 #[test]
+fn the_destination_in_a_snapshot_needs_no_flag() {
+    let snapshot =
+        SnapshotSummary { backup_url: Some("s3://b/p".into()), ..SnapshotSummary::default() };
+    let mut args = parse("--from-snapshot s3://b/p").unwrap();
+    args.adopt_destination(&snapshot).unwrap();
+    assert_eq!(args.master_option(), None);
+    let mut args = parse("--from-snapshot file --backup-url s3://b/new").unwrap();
+    assert!(args.adopt_destination(&snapshot).is_err());
+}
+
+#[test]
 fn contradictory_flags_are_refused() {
     for flags in [
         "--rehearsal",

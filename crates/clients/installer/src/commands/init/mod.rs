@@ -270,6 +270,7 @@ impl Init {
         let Some(file) = file.map(Path::to_owned) else { return Ok(None) };
         let summary = (context.hooks.inspect_snapshot)(file)?;
         self.backups.check_volumes(&summary)?;
+        self.backups.adopt_destination(&summary)?;
         for (flag, given, default, stored) in [
             ("--pod-cidr", &mut self.pod_cidr, DEFAULT_POD_CIDR, &summary.pod_cidr),
             ("--service-cidr", &mut self.service_cidr, DEFAULT_SERVICE_CIDR, &summary.service_cidr),
