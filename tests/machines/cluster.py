@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
-from lab import Lab, each, eventually, expect
+from lab import TIMEOUT, Lab, each, eventually, expect
 
 WORKSTATION = "m9"
 # The administrator's copy of a master's /etc/quorate.
@@ -38,8 +38,8 @@ class Cluster:
     def join(self, machine: str) -> None:
         self.lab.run("join", self.members[machine])
 
-    def workstation(self, script: str, quiet: bool = False) -> str:
-        return self.lab.sh(WORKSTATION, f"export QUORATE_CLUSTER={ADMIN}; {script}", quiet=quiet)
+    def workstation(self, script: str, quiet: bool = False, timeout: int = TIMEOUT) -> str:
+        return self.lab.sh(WORKSTATION, f"export QUORATE_CLUSTER={ADMIN}; {script}", quiet, timeout)
 
     def quorate(self, arguments: str, quiet: bool = False) -> str:
         return self.workstation(f"quorate {arguments}", quiet)

@@ -92,11 +92,11 @@ class Lab:
     def log(self, text: str) -> None:
         self._log.write(f"{time.strftime('%T')} {text.rstrip()}\n")
 
-    def run(self, *args: str | Path, quiet: bool = False, label: str = "") -> str:
+    def run(self, *args: str | Path, quiet: bool = False, label: str = "", timeout: int = TIMEOUT) -> str:
         """Returns the standard output. A `quiet` command is logged only if it fails."""
         label, start = label or " ".join(map(str, args)), time.monotonic()
         done = subprocess.run(
-            ["timeout", "--kill-after=5", str(TIMEOUT), SCRIPT, self.id, *args],
+            ["timeout", "--kill-after=5", str(timeout), SCRIPT, self.id, *args],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             errors="replace",
@@ -110,5 +110,6 @@ class Lab:
             raise CommandFailed(f"{label} failed: {output}")
         return done.stdout.strip()
 
-    def sh(self, machine: str, script: str, quiet: bool = False) -> str:
-        return self.run("on", machine, "sh", "-ec", script, quiet=quiet, label=f"{machine}# {script}")
+    def sh(self, machine: str, script: str, quiet: bool = False, timeout: int = TIMEOUT) -> str:
+        label = f"{machine}# {script}"
+        return self.run("on", machine, "sh", "-ec", script, quiet=quiet, label=label, timeout=timeout)

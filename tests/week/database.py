@@ -1,4 +1,4 @@
-"""PostgreSQL clients: a connection without authentication, and the writer."""
+"""PostgreSQL clients: a minimal connection, and the writer."""
 
 from __future__ import annotations
 
@@ -16,13 +16,17 @@ from model import Model
 PORT = 5432
 PROTOCOL = 3 << 16
 UNDEFINED_TABLE = "C42P01"
+INVALID_PASSWORD = "C28P01"
+PASSWORD_REQUEST = struct.pack("!I", 3)
+# The only user that needs a password.
+APPLICATION = "app"
 QUERY_SECONDS = 5
 WRITE_INTERVAL = 0.1
 SESSION_SECONDS = 1
 
 
 @contextlib.contextmanager
-def connect(host: str) -> Iterator[Callable[[str], list[str]]]:
+def connect(host: str, user: str = "postgres", password: str = "") -> Iterator[Callable[[str], list[str]]]:
     """Yields a function that commits a statement, and returns its only column."""
 
     def read(count: int) -> bytes:
@@ -39,13 +43,15 @@ def connect(host: str) -> Iterator[Callable[[str], list[str]]]:
             body = read(length - 4)
             if kind == b"E":
                 raise NotYet("PostgreSQL: " + body.replace(b"\0", b" ").decode())
+            if kind == b"R" and body == PASSWORD_REQUEST:
+                return exchange(b"p", password.encode() + b"\0")
             if kind == b"D":
                 values.append(body[6:].decode())
         return values
 
     try:
         with socket.create_connection((host, PORT), QUERY_SECONDS) as server, server.makefile("rb") as stream:
-            exchange(b"", struct.pack("!I", PROTOCOL) + b"user\0postgres\0\0")
+            exchange(b"", struct.pack("!I", PROTOCOL) + f"user\0{user}\0database\0postgres\0\0".encode())
             yield lambda statement: exchange(b"Q", statement.encode() + b"\0")
     except OSError as error:
         raise NotYet(f"PostgreSQL at {host}: {error}") from error
@@ -54,6 +60,16 @@ def connect(host: str) -> Iterator[Callable[[str], list[str]]]:
 def query(host: str, statement: str) -> list[str]:
     with connect(host) as execute:
         return execute(statement)
+
+
+def accepts(host: str, password: str) -> bool:
+    try:
+        with connect(host, APPLICATION, password):
+            return True
+    except NotYet as error:
+        if INVALID_PASSWORD in str(error):
+            return False
+        raise
 
 
 def read_rows(host: str) -> list[int]:

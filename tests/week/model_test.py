@@ -1,10 +1,14 @@
 """Tests of the parts that need no machines."""
 
+import socket
+import struct
 import unittest
+from unittest import mock
 
+import database
 import plan
 import remedy
-from lab import Failure
+from lab import Failure, NotYet
 from model import Backup, LostRows, Model, require
 from steps import STEPS
 
@@ -56,6 +60,26 @@ class PlanTest(unittest.TestCase):
     def test_defaults_prune_a_stopped_volume(self) -> None:
         weeks = [" ".join(one.steps) for one in self.plans if not one.bind_mount]
         self.assertIn("stop prune start", "\n".join(weeks))
+
+
+class PasswordTest(unittest.TestCase):
+    def log_in(self, *replies: tuple[bytes, bytes]) -> bool:
+        client, server = socket.socketpair()
+        with server, mock.patch("socket.create_connection", return_value=client):
+            for kind, body in ((b"R", database.PASSWORD_REQUEST), *replies):
+                server.sendall(kind + struct.pack("!I", len(body) + 4) + body)
+            accepted = database.accepts("db", "secret")
+            self.assertIn(b"p\0\0\0\x0bsecret\0", server.recv(1024))
+        return accepted
+
+    def test_right_password(self) -> None:
+        self.assertTrue(self.log_in((b"R", bytes(4)), (b"Z", b"I")))
+
+    def test_wrong_password(self) -> None:
+        self.assertFalse(self.log_in((b"E", b"C28P01\0")))
+
+    def test_starting_database_is_no_refusal(self) -> None:
+        self.assertRaises(NotYet, self.log_in, (b"E", b"C57P03\0"))
 
 
 class RemedyTest(unittest.TestCase):

@@ -12,6 +12,12 @@ DEFAULT_STEPS = 30
 WEIGHTS = {
     "deploy": (8, 8),
     "stop": (12, 0),
+    "change-password": (4, 0),
+    "fail-password-deploy": (3, 0),
+    "read-logs": (3, 0),
+    "redirect-backups": (2, 1),
+    "reboot": (3, 1),
+    "return-alone": (3, 0),
     "down": (7, 4),
     "start": (0, 30),
     "rename": (6, 3),

@@ -23,7 +23,7 @@ from lab import ROOT, SCRIPT, Lab, output_directory
 from model import LostRows
 from plan import DEFAULT_SEEDS, DEFAULT_STEPS, Plan, generate
 from proof import Prover
-from service import BACKUP_URL, IMAGE, Service
+from service import IMAGE, Service
 from steps import STEPS, back_up, ensure_serving
 
 EXIT_CODES = {"ok": 0, "FAILED": 1, "LOST ROWS": 3}
@@ -38,7 +38,7 @@ def install(cluster: Cluster, image: Path, weed: str) -> None:
     command = 'CMD ["/usr/local/bin/entrypoint"]'
     lab.sh(WORKSTATION, f"docker import --change '{command}' /srv/shared/image.tar {IMAGE}")
     lab.run("s3", WORKSTATION, weed)
-    cluster.install(f"--backup-url {BACKUP_URL}")
+    cluster.install()
     cluster.wait_healthy()
     cluster.workstation("set -a; . /srv/shared/s3.env; quorate volume configure s3://backups/volumes")
 
@@ -60,6 +60,7 @@ def run_week(plan: Plan, image: Path, weed: str, out: Path) -> tuple[str, str]:
 
     def set_up(service: Service) -> None:
         install(service.cluster, image, weed)
+        service.enable_backups()
         service.create()
         back_up(service)
 

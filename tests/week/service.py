@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 import shlex
 from typing import Any
 
 import remedy
 from cluster import WORKSTATION, Cluster
-from database import PORT, Writer, query, read_rows
+from database import APPLICATION, PORT, Writer, accepts, query, read_rows
 from lab import TIMEOUT, CommandFailed, Failure, address, eventually, expect
 from model import Backup, Model, require
 
 PROJECT = "shop"
 IMAGE = "week-postgres:1"
-BACKUP_URL = "s3://backups/cluster"
 DIRECTORY = f"/srv/{PROJECT}"
 SNAPSHOT = "state.snapshot"
 MAX_REMEDIES = 3
@@ -27,6 +27,9 @@ class Service:
         self.model = Model()
         self.writer = Writer(self.model, self.host)
         self.name, self.version, self.pvc = "db", 1, ""
+        # As in the operator's file. After a restore, the cluster or the database may have an older one.
+        self.password = "first"
+        self.backup_url = ""
         # What the operator has asked for last: up, stop or down.
         self.state = "down"
         self.remedies = 0
@@ -69,18 +72,39 @@ class Service:
         self.writer.start()
         self.check()
 
-    def compose(self, arguments: str) -> None:
+    def compose(self, arguments: str, others: dict[str, Any] | None = None) -> str:
         service = {
             "image": IMAGE,
             "ports": [f"{PORT}:{PORT}"],
-            "environment": {"QUORATE_BACKUP_PAUSE": "30s", "VERSION": str(self.version)},
+            "environment": {
+                "POSTGRES_PASSWORD": self.password,
+                "QUORATE_BACKUP_PAUSE": "30s",
+                "VERSION": str(self.version),
+            },
             "stop_grace_period": "30s",
             "volumes": ["./pgdata:/data" if self.bind_mount else "data:/data"],
         }
-        file = {"services": {self.name: service}, "volumes": {} if self.bind_mount else {"data": {}}}
+        services = {self.name: service, **(others or {})}
+        file = {"services": services, "volumes": {} if self.bind_mount else {"data": {}}}
         text, path = shlex.quote(json.dumps(file)), f"{DIRECTORY}/compose.yaml"
         self.lab.sh(WORKSTATION, f"mkdir -p {DIRECTORY}; echo {text} >{path}", quiet=True)
-        self.cluster.quorate(f"compose -f {path} {arguments}")
+        return self.cluster.quorate(f"compose -f {path} {arguments}")
+
+    def psql(self, statements: str) -> None:
+        self.compose(f"exec -T {self.name} psql -U postgres -v ON_ERROR_STOP=1 <<'SQL'\n{statements}\nSQL")
+
+    def set_password(self, password: str) -> None:
+        """In the file and in the database, as in docs/secrets.md. It remains to be deployed."""
+        self.password = password
+        self.psql(f"ALTER USER {APPLICATION} PASSWORD '{password}'")
+
+    def check_password(self, refused: str) -> None:
+        """The container and the database have the file's password."""
+        self.check()
+        deployed = self.compose(f"exec -T {self.name} sh -c 'echo $POSTGRES_PASSWORD'")
+        expect(deployed == self.password, f"the container has the password {deployed}, not {self.password}")
+        expect(eventually("a login", lambda: accepts(self.host(), deployed)), f"{deployed} is refused")
+        expect(not eventually("a login", lambda: accepts(self.host(), refused)), f"{refused} is accepted")
 
     def up(self, flags: str = "") -> None:
         self.launch(f"up -d --remove-orphans {flags}")
@@ -117,6 +141,11 @@ class Service:
             raise Failure(f"the backup succeeded, and saved nothing: {output}")
         return Backup(made[1], rows)
 
+    def enable_backups(self) -> None:
+        """Sends the cluster's backups to a prefix that has none yet."""
+        self.backup_url = f"s3://backups/cluster-{secrets.token_hex(4)}"
+        self.cluster.workstation(f"set -a; . /srv/shared/s3.env; quorate backup enable {self.backup_url}")
+
     def back_up_cluster(self) -> None:
         def images_are_safe() -> None:
             images = self.cluster.json(f"image ls -n {PROJECT}")["items"]
@@ -125,7 +154,8 @@ class Service:
 
         if self.state == "up":
             eventually("the backup of the image", images_are_safe)
-        expect("uploaded to s3:" in self.cluster.quorate("backup now"), "the backup was not uploaded")
+        output = self.cluster.quorate("backup now")
+        expect(f"uploaded to {self.backup_url}" in output, f"the backup was not uploaded: {output}")
         self.lab.sh(WORKSTATION, f"rm -f {SNAPSHOT}", quiet=True)
         self.cluster.quorate(f"snapshot save {SNAPSHOT}")
 

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 import time
 from collections.abc import Callable, Iterator
 
 from cluster import ADMIN
 from database import read_rows
-from lab import CommandFailed, each, eventually, expect
-from service import BACKUP_URL, DIRECTORY, PROJECT, SNAPSHOT, Service
+from lab import TIMEOUT, CommandFailed, Failure, address, each, eventually, expect
+from model import require
+from service import DIRECTORY, IMAGE, PROJECT, SNAPSHOT, Service
 
 # How long the database takes to stop where a successor could overtake it.
 SLOW_STOP_SECONDS = 6
 # Less than the eviction thresholds, and more than a master needs.
 NEARLY_FULL_BYTES = 400 << 20
 FULL_SECONDS = 5
+BROKEN = {"image": IMAGE, "command": ["false"], "healthcheck": {"test": ["CMD", "false"], "interval": "1s"}}
 
 Step = Callable[[Service], None]
 STEPS: dict[str, Step] = {}
@@ -62,6 +65,51 @@ def ensure_serving(service: Service) -> None:
     if service.state != "up":
         start(service)
         service.check()
+
+
+@step
+def change_password(service: Service) -> None:
+    ensure_serving(service)
+    old = service.password
+    service.set_password(secrets.token_hex(8))
+    service.up()
+    service.check_password(refused=old)
+
+
+@step
+def fail_password_deploy(service: Service) -> None:
+    """Another service fails. The database's goes back, and the operator sets the old password again."""
+    # After a restore, the cluster may have an older password than the file.
+    service.up()
+    service.check()
+    old, new = service.password, secrets.token_hex(8)
+    service.set_password(new)
+    broken = {**BROKEN, "depends_on": [service.name]}
+    try:
+        service.compose(f"up --wait-timeout {TIMEOUT // 2}s", {"web": broken})
+    except CommandFailed as error:
+        expect(f"{service.name} updated" in str(error), f"the deploy failed too early: {error}")
+    else:
+        raise Failure("the deploy of a broken service succeeded")
+    service.check()
+    service.set_password(old)
+    service.check_password(refused=new)
+
+
+@step
+def read_logs(service: Service) -> None:
+    """Of a pod that a deploy has replaced."""
+    ensure_serving(service)
+    marker = secrets.token_hex(8)
+    service.psql(f"SET log_statement = 'all';\nSELECT '{marker}';")
+    deploy(service)
+    service.check()
+
+    def logged_once() -> None:
+        count = service.compose("logs --since 1h").count(marker)
+        expect(count == 1, f"it is printed {count} times")
+
+    eventually("the replaced pod's line", logged_once)
 
 
 @step
@@ -121,6 +169,12 @@ def back_up(service: Service) -> None:
     with refusable(service):
         service.model.backup = service.back_up_volume()
     service.back_up_cluster()
+
+
+@step
+def redirect_backups(service: Service) -> None:
+    service.enable_backups()
+    back_up(service)
 
 
 @step
@@ -239,12 +293,29 @@ def replace_machine(service: Service) -> None:
     cluster.wait_healthy()
 
 
-def cut_power(service: Service, machines: list[str]) -> None:
-    each(lambda machine: service.lab.run("power-cut", machine), machines)
+@step
+def reboot(service: Service) -> None:
+    cluster = service.cluster
+
+    def boot_ids() -> set[str]:
+        return {service.lab.sh(node, "cat /proc/sys/kernel/random/boot_id") for node in cluster.nodes}
+
+    before = boot_ids()
+    cluster.workstation("quorate reboot --all --yes", timeout=TIMEOUT * len(cluster.nodes))
+    expect(before.isdisjoint(boot_ids()), "a machine was not rebooted")
+    cluster.wait_healthy()
+
+
+def power_on(service: Service, machines: list[str]) -> None:
     each(lambda machine: service.lab.run("boot", machine), machines)
     for machine in machines:
         service.cluster.wait_for_agent(machine)
     service.cluster.wait_healthy()
+
+
+def cut_power(service: Service, machines: list[str]) -> None:
+    each(lambda machine: service.lab.run("power-cut", machine), machines)
+    power_on(service, machines)
 
 
 @step
@@ -257,6 +328,22 @@ def power_cut_all(service: Service) -> None:
     cut_power(service, service.cluster.nodes)
 
 
+@step
+def return_alone(service: Service) -> None:
+    """All machines lose power, and the data's node serves before any quorum is back."""
+    ensure_serving(service)
+    if service.cluster.masters == [service.node()]:
+        move(service)
+        service.check()
+    nodes, home = service.cluster.nodes, service.node()
+    each(lambda machine: service.lab.run("power-cut", machine), nodes)
+    service.lab.run("boot", home)
+    expected = service.model.rows()
+    found = eventually("the database without masters", lambda: read_rows(address(home)))
+    require(expected, found, "the database without masters")
+    power_on(service, [node for node in nodes if node != home])
+
+
 def rebuild_on(service: Service, machines: list[str]) -> None:
     """From the last backups, however old. The operator pushes no image."""
     cluster, lost = service.cluster, service.cluster.nodes
@@ -264,7 +351,7 @@ def rebuild_on(service: Service, machines: list[str]) -> None:
     service.model.restored()
     cluster.members = {new: cluster.members[old].replace(old, new) for old, new in zip(lost, machines)}
     key = f"{ADMIN}/pki/encryption.key"
-    cluster.install(f"--from-snapshot {BACKUP_URL} --encryption-key-file {key} --restore-volumes")
+    cluster.install(f"--from-snapshot {service.backup_url} --encryption-key-file {key} --restore-volumes")
     if machines != lost:
         cluster.quorate(f"delete node {' '.join(lost)}")
     service.adopt_restored_state()
