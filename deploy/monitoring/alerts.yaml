@@ -101,7 +101,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The upload of a backup to S3 is overdue"
-          description: "Run `quorate backup now` to see why, and check that every master has --backup-url."
+          description: "Run `quorate backup now` to see why."
       - alert: BackupFailing
         expr: |-
           label_replace(max without (code, section, kind) (quorate_finding{code="BackupFailing"} and on (instance, name) quorate_master_info), "target", "local", "", "")
@@ -117,7 +117,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "No backup is kept off the cluster's machines"
-          description: "Give every master --backup-url."
+          description: "Run `quorate backup enable`."
       - alert: VolumeBackupOverdue
         expr: |-
           max without (instance, code, severity, section, kind, name) (label_replace(

@@ -13,7 +13,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate}
             exp_annotations:
               summary: No backup is kept off the cluster's machines
-              description: Give every master --backup-url.
+              description: Run `quorate backup enable`.
       - {eval_time: 110m, alertname: BackupsOnlyOnMasters}
 
   - name: each PVC has one alert, which outlasts a change of the code

@@ -8,9 +8,17 @@
 # The first machine of the cluster that the test is looking at.
 quorate() { on "${nodes[0]}" quorate "$@"; }
 
+# As in one terminal, exported variables last from one command to the next, on every machine.
+at_prompt() { # at_prompt PROMPT COMMAND_LINE
+    [ "$1" != 'ws$' ] || { ws "$2"; return; }
+    on "${1:1:1}" bash -ec "touch ~/.session; . ~/.session; $2
+        export -p >~/.session"
+}
+
+# The server has one key, so cluster and volume backups share it.
 prepare_workstation() {
     install_on $workstation && lab s3 m$workstation "$(tools/install/get.sh seaweedfs)" &&
-        on $workstation sh -ec 'touch .session; cp /srv/shared/s3.env .'
+        on $workstation sh -ec 'touch .session; cp /srv/shared/s3.env .; cp s3.env volumes.env'
 }
 
 objects() { # objects PREFIX
@@ -26,7 +34,15 @@ boot_new_machines() {
     on $workstation sh -c 'find s3.env encryption.key 2>/dev/null | tar -c -T -' | on "${nodes[0]}" tar -x
 }
 
-keep_keys() { on 1 tar -c volume-password -C /etc/quorate/pki encryption.key | on $workstation tar -x; }
+found_cluster() {
+    local token n
+    on 1 quorate init --address 192.0.2.1 && token=$(quorate token create --role master | grep '^quorate-join-') || return
+    for n in 2 3; do on $n quorate join "$token" --address 192.0.2.$n || return; done
+}
+
+keep_key() { on 1 tar -c -C /etc/quorate/pki encryption.key | on $workstation tar -x; }
+
+has_no_key_file() { on "$1" test ! -e /etc/quorate/secrets.env; }
 
 connect_workstation() {
     on "${nodes[0]}" quorate user add alice --role cluster-admin --output-dir alice >/dev/null || return

@@ -35,7 +35,7 @@ has_images() { quorate image ls -n guestbook -o json | jq -e '.items | length >=
 deploy() {
     local entry
     step "the cluster and the guestbook"
-    follow "Prepare for the loss of every machine"
+    check "m1 to m3 form a cluster" found_cluster
     check "the cluster is healthy" eventually healthy
     check "the guestbook starts" start_guestbook
     check "it serves" eventually has_entries 1
@@ -47,12 +47,29 @@ deploy() {
 back_up() {
     step "backups"
     follow "Prepare for the loss of every machine"
+    check "the masters have tested the bucket" shows '^m3: can write'
+    check "the command names the encryption key" shows 'encryption key [0-9a-f]{16}.* /etc/quorate/pki/encryption.key'
     check "status shows the upload" shows '^Backup: .* the newest in s3://backups/cluster is'
     check "status shows the volume's backup" shows '^Volumes: +1 of 1 PVCs? backed up'
     check "the images are backed up" eventually has_images
-    check "status has no warning about backups" status_has '[.warnings[] | select(test("backup"))] == []'
-    check "the keys are kept" keep_keys
+    check "status warns only of the shared key" \
+        status_has '[.warnings[] | select(test("backup")) | test("S3 key of volume backups")] == [true]'
     check "no volume backup is in progress" eventually is_idle
+}
+
+change_destination() {
+    step "changes of the destination"
+    check "a wrong key is refused" fails "nothing was changed" ws 'AWS_SECRET_ACCESS_KEY=wrong quorate backup enable s3://backups/cluster'
+    check "uploads continue" prints 'uploaded to s3://backups/cluster/' quorate backup now
+    check "they can be disabled" quorate backup disable
+    check "m3 stops its master" on 3 systemctl stop quorate-master
+    check "they are enabled without it" prints 'm3 was not tested' ws 'quorate backup enable s3://backups/cluster 2>&1'
+    check "m3 starts its master" on 3 systemctl start quorate-master
+    check "the cluster is healthy" eventually healthy
+    check "the encryption key is rotated" quorate encryption rotate
+    check "uploads continue" prints 'uploaded to s3://backups/cluster/' quorate backup now
+    check "the new key is kept" keep_key
+    check "no machine has a file with the S3 key" everywhere has_no_key_file
 }
 
 # Under the name of the database's node, on which an unguarded pod would start with an empty volume.
@@ -113,6 +130,7 @@ continue_backups() {
     check "m4 starts its master" on 4 systemctl start quorate-master
     check "the cluster is healthy" eventually healthy
     check "that master uploads" prints '^m[56]: uploaded to s3://backups/cluster/.*_m[56]_' quorate backup now
+    check "no machine has a file with the S3 key" everywhere has_no_key_file
     check "the lost cluster's backups remain" none_missing "$lost_objects" cluster
     check "so do its volume backups" none_missing "$lost_snapshots" volumes
 }
@@ -126,6 +144,7 @@ check "and the public images" load_public_images
 check "m1 to m3 boot" boot_new_machines
 deploy
 back_up
+change_destination
 rehearse
 destroy
 check "every block of $page has run" followed_all

@@ -60,7 +60,44 @@ async fn backups_are_scheduled_uploaded_and_monitored() -> Result<()> {
     cluster.start_again(&master)?;
     cluster.wait_ready().await?;
     Box::pin(a_download_equals_the_backup(&cluster, &s3, temp.path())).await?;
-    Box::pin(monitoring_uses_existing_metrics(&cluster, &prometheus)).await
+    Box::pin(monitoring_uses_existing_metrics(&cluster, &prometheus)).await?;
+    Box::pin(one_command_overrides_the_flag(&cluster, s3, temp.path())).await
+}
+
+/// `dir` has a snapshot from before the command.
+async fn one_command_overrides_the_flag(
+    cluster: &TestCluster,
+    s3: SeaweedFs,
+    dir: &Path,
+) -> Result<()> {
+    const SET: &str = "s3://backups/set";
+    let uploads_to = async |url: &str| {
+        has(&cluster.ok(&["backup", "now"]).await?, &[&format!("uploaded to {url}/")])
+    };
+    let enabled = cluster.quorate(&["backup", "enable", SET]).await?;
+    has(&enabled.stderr, &[&format!("--backup-url={URL}, which is now ignored")])?;
+    has(&enabled.ok()?, &["can write", &format!("uploaded {SET}/"), "encryption.key"])?;
+    has(&cluster.status().await?.ignored_options.join("\n"), &[URL, SET])?;
+
+    let environment = s3.environment();
+    let mut env: Vec<(&str, &OsStr)> =
+        environment.iter().map(|(name, value)| (name.as_str(), OsStr::new(value))).collect();
+    env.extend([(KEY[1].0, OsStr::new("wrong")), ("QUORATE_CLUSTER", cluster.dir().as_os_str())]);
+    let wrong = process::run(cluster.binary(), &["backup", "enable", SET], &env, None).await?;
+    wrong.fails_with(&["nothing was changed", "cannot list"])?;
+    cluster.ok(&["restore", &dir.join("newest").display().to_string(), "--yes"]).await?;
+    uploads_to(SET).await?;
+
+    has(&cluster.ok(&["backup", "disable"]).await?, &[SET])?;
+    uploads_to(URL).await?;
+
+    cluster.ok(&["backup", "enable", SET]).await?;
+    drop(s3);
+    let failing = cluster.wait("the upload fails", async || {
+        cluster.quorate(&["backup", "now"]).await?.fails_with(&["cannot upload", SET])
+    });
+    failing.await?;
+    has(&cluster.status().await?.warnings.join("\n"), &["backup upload", SET])
 }
 
 /// The locations of the backups with this reason, the oldest first: local ones, and those in S3.
