@@ -144,6 +144,7 @@ test_power() {
     check "while dpkg unpacks Docker" cut_during_dpkg docker.io
     check "while dpkg unpacks Quorate" cut_during_dpkg quorate
     check "during init" cut_when_exists 1 /etc/quorate/machine.env
+    check "without that machine, no second cluster is created" setup_fails 'began to create the cluster on a' b c
     check "during join" cut_when_exists 2 /etc/quorate/machine.env
     check "setup finishes" setup c b a
     check_cluster

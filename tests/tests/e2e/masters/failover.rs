@@ -213,6 +213,11 @@ async fn each_master_in_turn(cluster: &TestCluster) -> Result<()> {
             })
             .await?;
         cluster.ok(&["status"]).await?;
+        if name == "m3" {
+            let partial = ["2 of 3 masters made a backup", "m3 made none"];
+            let back_up = async || cluster.quorate(&["backup", "now"]).await?.fails_with(&partial);
+            cluster.wait("the others make backups", back_up).await?;
+        }
         cluster.heal().await?;
     }
     unchanged(cluster, &before).await

@@ -173,6 +173,8 @@ async fn a_user_who_may_not_list_nodes_sees_that_one_is_down(cluster: &TestClust
     let dir = home.path().join("dev").display().to_string();
     let add = ["user", "add", "dev", "--role", "edit", "-n", "default", "--output-dir", &dir];
     cluster.ok(&add).await?;
+    let plan = cluster.quorate(&["--cluster", &dir, "upgrade", "plan"]).await?;
+    plan.fails_with(&["the nodes could not be listed"])?;
     let is_reported = async || {
         let full = cluster.ok(&["status", "--since", "1h"]).await?;
         let (present, past) = full.split_once("\nHistory").unwrap_or_default();
