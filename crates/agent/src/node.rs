@@ -17,6 +17,7 @@ use quorate_network::condition::Reported;
 use quorate_network::floating;
 use quorate_network::manager::NetworkStatus;
 use quorate_objects::node_features::{self, Feature};
+use quorate_objects::restart::AGENT_UNIT;
 use quorate_objects::{fault, names, node, pod_network, quantity, runtime_handler};
 use quorate_resources::{Amounts, Budget, Cgroups, NodeResources, storage};
 use quorate_runtime::{ComposeVolumes, RuntimeInfo};
@@ -74,6 +75,7 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
 fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
     let has = |one: &Feature| match one {
         Feature::FloatingAddresses => floating::is_supported(address),
+        Feature::Reboots => has_disk && quorate_host::runs_in_unit(AGENT_UNIT),
         Feature::BackupChecks
         | Feature::Faults
         | Feature::Fencing

@@ -299,6 +299,7 @@ fn for_hollow(options: AgentOptions) -> AgentOptions {
     AgentOptions {
         cpu_millis: options.cpu_millis.or(Some(HOLLOW_CPU_MILLIS)),
         memory_bytes: options.memory_bytes.or(Some(HOLLOW_MEMORY_BYTES)),
+        restart: quorate_objects::restart::unsupported,
         ..options
     }
 }

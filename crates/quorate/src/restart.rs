@@ -1,5 +1,5 @@
 //! Restarts this master or agent for `quorate upgrade apply`. systemd starts the new process, so that
-//! the new package's unit applies to it.
+//! the new package's unit applies to it. An agent also reboots its machine, for `quorate reboot`.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use quorate_objects::restart::{PendingAnswer, Process, Request};
+use quorate_objects::restart::{AGENT_UNIT, MASTER_UNIT, PendingAnswer, Process, Request};
 use tokio::process::Command;
 
-const MASTER_UNIT: &str = "quorate-master.service";
-const AGENT_UNIT: &str = "quorate-agent.service";
+/// Package managers create it, and a boot removes it.
+const REBOOT_REQUIRED: &str = "/var/run/reboot-required";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_OUTPUT_CHARS: usize = 200;
 
@@ -27,10 +27,10 @@ pub fn agent(request: Request) -> PendingAnswer {
 }
 
 async fn answer(unit: &str, request: Request) -> Result<Process> {
-    let cgroups = tokio::fs::read_to_string("/proc/self/cgroup").await.unwrap_or_default();
     ensure!(
-        cgroups.lines().any(|line| line.rsplit('/').next() == Some(unit)),
-        "it does not run as the systemd unit {unit}, so follow `quorate upgrade plan` instead"
+        quorate_host::runs_in_unit(unit),
+        "it does not run as the systemd unit {unit}, so it must be restarted by hand; for an \
+         upgrade, follow `quorate upgrade plan`"
     );
     let binary = quorate_host::installed_binary();
     let is_replaced = quorate_host::is_binary_replaced()
@@ -43,8 +43,25 @@ async fn answer(unit: &str, request: Request) -> Result<Process> {
         tracing::info!(installed, "restarting for an upgrade");
         restart(unit).await?;
     }
+    let (pid, boot_id) = (std::process::id(), quorate_host::boot_id());
+    if matches!(&request, Request::Reboot { boot_id: wanted } if *wanted == boot_id) {
+        reboot(pid).await?;
+    }
     let is_stopping = IS_STOPPING.load(Ordering::Relaxed);
-    Ok(Process { pid: std::process::id(), installed, is_replaced, is_stopping })
+    let needs_reboot = tokio::fs::try_exists(REBOOT_REQUIRED).await.unwrap_or(false);
+    Ok(Process { pid, installed, is_replaced, is_stopping, boot_id, needs_reboot })
+}
+
+/// systemd does the work, so the agent needs no CAP_SYS_BOOT, and its pods stop gracefully.
+async fn reboot(pid: u32) -> Result<()> {
+    let systemctl = Path::new("systemctl");
+    // A cgroup's name is no proof: a user's unit can have it too.
+    let main = output(systemctl, &["show", "--value", "--property=MainPID", AGENT_UNIT]).await?;
+    ensure!(main == pid.to_string(), "it is not the main process of the system's {AGENT_UNIT}");
+    tracing::info!("rebooting the machine for an operation");
+    output(systemctl, &["reboot"]).await?;
+    IS_STOPPING.store(true, Ordering::Relaxed);
+    Ok(())
 }
 
 async fn restart(unit: &str) -> Result<()> {
@@ -66,6 +83,8 @@ async fn output(program: &Path, args: &[&str]) -> Result<String> {
     };
     let mut command = Command::new(program);
     command.args(args).env_remove("NOTIFY_SOCKET").kill_on_drop(true);
+    // A soft reboot would keep the kernel and the boot ID.
+    command.env("SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT", "1");
     let ended = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
     let ended = ended.with_context(failed)?.with_context(failed)?;
     ensure!(ended.status.success(), "{} ({}) {}", failed(), ended.status, text(&ended.stderr));

@@ -44,6 +44,9 @@ fn left_running(operation: &Operation, why: &str) -> CliError {
     let command = format!("quorate get -n {namespace} operation/{name}");
     let next = match operation.spec.work {
         Work::Upgrade { .. } => "What was restarted stays upgraded, and the same command continues",
+        Work::Reboot(_) => {
+            "The leader continues unless it is cancelled, and a reboot that has begun goes on"
+        }
         _ => "The leader finishes or undoes it",
     };
     CliError::local(format!("{why}\n{next}; see `{command}`."))
@@ -76,6 +79,10 @@ async fn start(client: &Client, namespace: &str, work: Work) -> Result<Operation
 async fn follow(client: &Client, operation: &Operation) -> Result<Status> {
     let (mut progress, mut last, mut fine_at) =
         (Progress::new(), Status::default(), Instant::now());
+    // With fewer than three voters, no master answers during a reboot.
+    let work = &operation.spec.work;
+    let reboot_seconds = work.timeout_seconds().filter(|_| work.reboots()).unwrap_or_default();
+    let stall_timeout = STALL_TIMEOUT.max(Duration::from_secs(reboot_seconds.into()));
     loop {
         let read = client.get_as::<Operation>(operation.namespace(), operation.name()).await;
         let trouble = match read {
@@ -114,7 +121,7 @@ async fn follow(client: &Client, operation: &Operation) -> Result<Status> {
             }
         };
         match trouble {
-            Some(why) if fine_at.elapsed() >= STALL_TIMEOUT => {
+            Some(why) if fine_at.elapsed() >= stall_timeout => {
                 return Err(left_running(operation, &why));
             }
             Some(_) => {}

@@ -28,6 +28,17 @@ pub async fn confirm(question: &str) -> bool {
     matches!(read.await, Ok(Ok(line)) if matches!(line.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
+/// Asks the user. `done` completes "nothing was".
+pub(crate) async fn require_consent(question: &str, done: &str) -> Result<()> {
+    if !io::stdin().is_terminal() {
+        return Err(CliError::local(format!("nothing was {done}; confirm with --yes")));
+    }
+    if !confirm(question).await {
+        return Err(CliError::local(format!("not confirmed; nothing was {done}")));
+    }
+    Ok(())
+}
+
 /// Keeps the terminal in raw mode until dropped.
 struct RawMode(Termios);
 

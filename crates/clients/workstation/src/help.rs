@@ -10,7 +10,10 @@ pub const GROUPS: [(&str, &str); 10] = [
     ("Monitoring commands", "status whatif top events notify"),
     ("Troubleshooting commands", "doctor why logs exec attach cp port-forward proxy chaos"),
     ("Backup and recovery commands", "volume backup snapshot restore recover"),
-    ("Cluster maintenance commands", "upgrade members cordon drain uncordon shutdown compact"),
+    (
+        "Cluster maintenance commands",
+        "upgrade reboot members cordon drain uncordon shutdown compact",
+    ),
     ("Security commands", "user ca encryption network acme"),
     ("Client commands", "context kubeconfig completion version"),
     ("Manual installation commands", "certificates master agent endpoint purge"),

@@ -161,7 +161,11 @@ async fn serve(
     let delegates = server.delegates();
     let deploy = deploy_steps(move |release, term, warnings| delegates.of(release, term, warnings));
     options.operations.procedures.push((Type::Deploy, deploy));
-    options.operations.procedures.push((Type::Upgrade, crate::upgrade::steps(&server, restart)));
+    options.operations.procedures.extend(crate::upgrade::procedures(
+        &server,
+        shared.clone(),
+        restart,
+    ));
     spawn_monitor_tasks(args, store, &registry, &server, backups, &serving);
     tracing::info!(name = args.name, listen = %args.listen, "master started");
     on_ready();

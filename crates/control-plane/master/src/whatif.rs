@@ -58,7 +58,7 @@ fn internal(error: impl std::fmt::Display) -> RegistryError {
     RegistryError::Internal(format!("the forecast failed: {error}"))
 }
 
-fn voters(store: &SharedStore) -> Vec<Voter> {
+pub(crate) fn voters(store: &SharedStore) -> Vec<Voter> {
     let status = store.status();
     let voters = status.members.into_iter().filter(|it| !it.member.learner || it.member.standby);
     voters.map(|it| Voter { name: it.member.name, url: it.member.client_url }).collect()

@@ -15,6 +15,12 @@ pub fn boot_id() -> String {
     }
 }
 
+/// Whether this process is in the cgroup of this systemd unit.
+#[must_use]
+pub fn runs_in_unit(unit: &str) -> bool {
+    system_file("/proc/self/cgroup").lines().any(|line| line.rsplit('/').next() == Some(unit))
+}
+
 /// The trimmed text of a file that describes the machine; empty if it cannot be read, or in a simulation.
 #[must_use]
 pub fn system_file(path: &str) -> String {

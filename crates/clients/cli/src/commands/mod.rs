@@ -99,6 +99,12 @@ pub enum AdminCommand {
     Compact(cluster::compact::Compact),
     /// Plan, apply and finalize an upgrade
     Upgrade(cluster::upgrade::Upgrade),
+    /// Reboot machines one at a time, as after a kernel update
+    ///
+    /// Shows what would be down, and asks. Each machine waits for a healthy cluster and its
+    /// PodDisruptionBudgets, and the first that does not return stops the reboot. The masters continue
+    /// if this command ends with its machine.
+    Reboot(cluster::reboot::Reboot),
 }
 
 impl AdminCommand {
@@ -118,6 +124,7 @@ impl AdminCommand {
             Self::Members(command) => running(command.run(context)),
             Self::Snapshot(command) => running(command.run(context)),
             Self::Compact(command) => running(command.run(context)),
+            Self::Reboot(command) => running(command.run(context)),
             Self::Upgrade(command) => Box::pin(command.run(context)),
         }
     }

@@ -84,6 +84,11 @@ impl Claim {
     }
 }
 
+/// Whether the pod cannot run on any other node.
+pub(crate) fn is_pinned(context: &Context, object: &Pod) -> bool {
+    matches!(of(context, object), Mobility::Pinned(_))
+}
+
 /// Classifies a pod that is bound to a node.
 pub(super) fn of(context: &Context, object: &Pod) -> Mobility {
     let Some(spec) = &object.spec else { return Mobility::Replaceable };

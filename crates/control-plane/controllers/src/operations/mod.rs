@@ -2,7 +2,9 @@
 //! the agents. `docs/reference/operation-objects.md` describes the behaviour.
 
 mod network;
+mod reboot;
 mod releases;
+mod rollout;
 mod runner;
 mod upgrade;
 pub mod volumes;
@@ -12,10 +14,12 @@ use std::sync::Arc;
 use quorate_objects::own::operation::Type;
 use quorate_scheduler::SchedulerOptions;
 
+pub use self::reboot::{Voters, reboot_steps};
 pub use self::releases::deploy_steps;
+pub use self::rollout::Machines;
 use self::runner::Runner;
 pub use self::runner::{OperationOptions, Run, Step, StepError, StepResult, cancel};
-pub use self::upgrade::{Machines, upgrade_steps};
+pub use self::upgrade::upgrade_steps;
 pub use self::volumes::restore::ConfirmSwitch;
 use crate::framework::context::Context;
 use crate::framework::controller::Controller;

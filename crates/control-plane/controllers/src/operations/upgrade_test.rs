@@ -1,7 +1,12 @@
+use std::sync::Arc;
+
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use quorate_health::Health;
 use quorate_objects::Typed as _;
-use quorate_objects::own::operation::{CLUSTER_NAMESPACE, KIND, Phase, Status, Type, Work};
+use quorate_objects::own::operation::{
+    CLUSTER_NAMESPACE, KIND, Operation, Phase, Status, Type, Work,
+};
 
 use super::*;
 use crate::fake::{Cluster, options};
@@ -20,14 +25,14 @@ struct World {
 type Restarted = Arc<Mutex<Vec<String>>>;
 
 impl World {
-    fn answer(self, restarted: &Restarted, target: &Target, request: Request) -> Answer {
+    fn answer(self, restarted: &Restarted, target: &Target, request: &Request) -> Answer {
         let name = target.to_string().replace("master ", "");
         if restarted.lock().contains(&name) {
             let process = Process { pid: rand::random(), ..Process::default() };
             return if self.loops { Ok(process) } else { Err("it does not answer".to_owned()) };
         }
         let is_replaced = name != self.forgotten;
-        if request == Request::Restart {
+        if *request == Request::Restart {
             restarted.lock().push(name);
         }
         let installed = if is_replaced { "new" } else { "old" };
@@ -50,7 +55,7 @@ impl World {
         let restarted = Arc::clone(restarted);
         let machines = Machines {
             ask: Arc::new(move |target: Target, request: Request| {
-                std::future::ready(self.answer(&restarted, &target, request)).boxed()
+                std::future::ready(self.answer(&restarted, &target, &request)).boxed()
             }),
             verdict: Arc::new(move || std::future::ready(self.verdict()).boxed()),
         };

@@ -164,9 +164,10 @@ fn a_failure_that_a_command_has_shown_is_not_repeated() {
         json!({"metadata": {"name": "b", "generateName": "b"}, "status": {"phase": "Failed"}}),
         json!({"metadata": {"name": "c"}, "status": {"phase": "Running", "stepError": "full"}}),
         json!({"metadata": {"name": "d"}, "status": {"phase": "Running"}}),
+        json!({"metadata": {"name": "e", "generateName": "e"}, "status": {"phase": "Failed", "machines": ["m1"]}}),
     ]);
     let found = brief(&Observations { operations, ..cluster() });
-    assert_eq!(found, "OperationFailed a, OperationStuck c");
+    assert_eq!(found, "OperationFailed a, OperationFailed e, OperationStuck c");
 }
 
 #[test]

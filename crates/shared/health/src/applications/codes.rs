@@ -193,7 +193,7 @@ define_codes! {
     }
 
     OPERATION_FAILED("OperationFailed", Warning) {
-        meaning: "An operation from a manifest has failed, and was undone.",
+        meaning: "A reboot has stopped, or an operation from a manifest has failed and was undone.",
         remedy: "see `quorate get operations -A`, and delete the failed ones",
     }
 

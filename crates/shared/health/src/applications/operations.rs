@@ -7,8 +7,10 @@ use crate::model::{Finding, Observations, Subject};
 
 pub(super) fn finding(operation: &Operation) -> Option<Finding> {
     let status = &operation.status;
-    // A command shows the failure of its own operation, whose name is generated.
-    let is_unseen = status.phase == Phase::Failed && operation.metadata.generate_name.is_none();
+    // A command shows the failure of its own operation, whose name is generated. But `quorate reboot`
+    // may have ended with its machine.
+    let is_unseen = status.phase == Phase::Failed
+        && (operation.metadata.generate_name.is_none() || !status.machines.is_empty());
     let (code, text) = if is_unseen {
         let why = status.error.as_deref().unwrap_or_default();
         (&codes::OPERATION_FAILED, format!("has failed: {why}"))

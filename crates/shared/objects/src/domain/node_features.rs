@@ -42,6 +42,8 @@ pub enum Feature {
     FloatingAddresses,
     /// Stores and runs images from `quorate image push`.
     PushedImages,
+    /// Runs as the installed systemd unit, and understands `RestartOptions.reboot_boot_id`.
+    Reboots,
     /// Understands `StreamRequest.restart`.
     Restarts,
     /// Understands `StreamRequest.volume_backup`.
@@ -50,12 +52,13 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::BackupChecks,
         Self::Faults,
         Self::Fencing,
         Self::FloatingAddresses,
         Self::PushedImages,
+        Self::Reboots,
         Self::Restarts,
         Self::VolumeBackups,
     ];
@@ -68,6 +71,7 @@ impl Feature {
             Self::Fencing => "QuorateFencing",
             Self::FloatingAddresses => "QuorateFloatingAddresses",
             Self::PushedImages => "QuoratePushedImages",
+            Self::Reboots => "QuorateReboots",
             Self::Restarts => "QuorateRestarts",
             Self::VolumeBackups => "QuorateVolumeBackups",
         }

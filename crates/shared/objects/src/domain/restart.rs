@@ -1,10 +1,13 @@
-//! What the leader asks of masters and agents during `quorate upgrade apply`. The answers cross
-//! releases, so their fields must never change.
+//! What the leader asks of masters and agents during `quorate upgrade apply` and `quorate reboot`. The
+//! answers cross releases, so their fields must never change.
 
 use std::fmt;
 use std::pin::Pin;
 
 use serde::{Deserialize, Serialize};
+
+pub const MASTER_UNIT: &str = "quorate-master.service";
+pub const AGENT_UNIT: &str = "quorate-agent.service";
 
 /// A process that an upgrade restarts, by the name of its master or node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,11 +25,15 @@ impl fmt::Display for Target {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Inspect,
     /// Has no effect on a process that runs the installed binary, so it can be repeated.
     Restart,
+    /// Only for agents. Has no effect unless this is the machine's boot ID, so it can be repeated.
+    Reboot {
+        boot_id: String,
+    },
 }
 
 /// What a process says about itself.
@@ -39,6 +46,10 @@ pub struct Process {
     /// The installed binary is another file than the one that runs.
     pub is_replaced: bool,
     pub is_stopping: bool,
+    /// Empty before 0.5.
+    pub boot_id: String,
+    /// The machine's system asks for a reboot.
+    pub needs_reboot: bool,
 }
 
 /// The error says why the process cannot be restarted.

@@ -14,6 +14,7 @@ mod member_columns;
 pub(super) mod members;
 pub mod network;
 pub(super) mod notify;
+pub(super) mod reboot;
 pub(super) mod restore;
 pub(super) mod snapshot;
 pub mod status;

@@ -7,11 +7,12 @@ use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::volume_backup::Leftover;
 
 use super::claim_name::parse_claim;
-use super::request::{Claim, confirm};
+use super::request::Claim;
 use crate::context::Context;
 use crate::error::{CliError, Result, unless_absent};
 use crate::operation;
 use crate::output::{print, size, table};
+use crate::terminal::require_consent;
 
 #[derive(Args, Debug)]
 pub struct Prune {
@@ -77,7 +78,7 @@ impl Prune {
             print::line("There is nothing to prune")?;
         }
         if !removals.is_empty() && !self.yes {
-            confirm("Remove them for good?", "removed").await?;
+            require_consent("Remove them for good?", "removed").await?;
         }
         for (claim, names) in removals {
             if let Err(error) = prune(claim, Some(names)).await {

@@ -1,7 +1,6 @@
 //! Requests to the leader: an Operation or, for a user who may not create one, an annotation of the PVC,
 //! which the leader removes when it is done.
 
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use quorate_client::{Client, ClientError, Code, WriteOptions};
@@ -14,7 +13,6 @@ use tokio::time::Instant;
 
 use crate::error::{CliError, Result};
 use crate::output::progress::Progress;
-use crate::terminal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_CONFLICTS: u32 = 10;
@@ -143,17 +141,6 @@ pub(super) fn activity(record: &Record) -> &'static str {
         Some(Stage::Restoring) => "restoring into a new volume",
         Some(Stage::Swapping) => "replacing the volume",
     }
-}
-
-/// Asks the user. `done` completes "nothing was".
-pub(super) async fn confirm(question: &str, done: &str) -> Result<()> {
-    if !std::io::stdin().is_terminal() {
-        return Err(CliError::local(format!("nothing was {done}; confirm with --yes")));
-    }
-    if !terminal::confirm(question).await {
-        return Err(CliError::local(format!("not confirmed; nothing was {done}")));
-    }
-    Ok(())
 }
 
 pub(super) fn new_id() -> String {

@@ -12,11 +12,12 @@ use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, vol
 use serde_json::json;
 
 use super::claim_name::parse_claim;
-use super::request::{Claim, confirm, new_id};
+use super::request::{Claim, new_id};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::operation;
 use crate::output::print;
+use crate::terminal::require_consent;
 
 type Request = volume_backup::Restore;
 
@@ -85,7 +86,7 @@ impl Restore {
         if self.undo {
             eprintln!("The pods of {} will restart on its previous volume.", self.claim);
             if !self.yes {
-                confirm("Undo the restore?", "undone").await?;
+                require_consent("Undo the restore?", "undone").await?;
             }
             let undo = Work::UndoRestore { claim: self.claim.clone() };
             return operation::run(&client, claim.namespace, undo).await;
@@ -215,7 +216,7 @@ impl Restore {
             eprintln!("{line}");
         }
         if !self.yes {
-            confirm("Restore?", "restored").await?;
+            require_consent("Restore?", "restored").await?;
         }
         Ok(())
     }

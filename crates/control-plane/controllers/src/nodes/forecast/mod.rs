@@ -20,6 +20,8 @@ use quorate_registry::{Registry, RegistryError};
 use quorate_scheduler::{ClusterSnapshot, SchedulerOptions};
 
 pub use self::finding::{Finding, FindingKind};
+pub(crate) use self::replacement::pods_on;
+pub(crate) use self::workloads::workload_of;
 use super::brake::Brake;
 use crate::framework::Context;
 
@@ -181,7 +183,7 @@ impl Forecast<'_> {
 
 /// A master shares its machine with the node of its name or its address. The processes of a local
 /// cluster share loopback addresses, and each counts as a machine.
-fn machine_of(voter: &Voter, nodes: &BTreeMap<String, Arc<Node>>) -> String {
+pub(crate) fn machine_of(voter: &Voter, nodes: &BTreeMap<String, Arc<Node>>) -> String {
     let at_its_address = || nodes.iter().find(|(_, node)| hosts(node, &voter.name, &voter.url));
     let found = nodes.get_key_value(&voter.name).or_else(at_its_address);
     found.map_or(&voter.name, |(name, _)| name).clone()

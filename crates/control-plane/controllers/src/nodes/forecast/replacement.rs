@@ -30,7 +30,7 @@ pub(super) struct Displaced {
 }
 
 /// The active pods of a node.
-pub(super) fn pods_on(context: &Context, node: &str) -> Vec<(Arc<Object>, Arc<Pod>)> {
+pub(crate) fn pods_on(context: &Context, node: &str) -> Vec<(Arc<Object>, Arc<Pod>)> {
     let all = context.registry().cache().pods_on(node).into_iter();
     let all = all.filter_map(|object| Some((Arc::clone(&object), object.typed::<Pod>().ok()?)));
     all.filter(|(_, object)| pod::is_active(object)).collect()

@@ -16,7 +16,7 @@ const FENCE: &str =
     "add the annotation quorate.dev/fencing to its pods (docs/reference/fencing.md)";
 
 /// `NAMESPACE/KIND/NAME` of the pod's Deployment or other controller, or else of the pod.
-pub(super) fn workload_of(context: &Context, object: &Pod) -> String {
+pub(crate) fn workload_of(context: &Context, object: &Pod) -> String {
     let set = context::owner::<ReplicaSet>(context, object);
     let above = set.as_ref().and_then(|set| pod::controller_of(&set.metadata));
     let (kind, name) = match above.or_else(|| pod::controller_of(&object.metadata)) {

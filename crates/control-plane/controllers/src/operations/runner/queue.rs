@@ -11,6 +11,8 @@ const MAX_IN_NAMESPACE: usize = 2;
 const DEPLOY_FACTOR: usize = 4;
 /// They must be of different namespaces.
 const MAX_ON_NODE: usize = 2;
+const KEYS: &str = "the masters' keys";
+const NETWORK: &str = "the pod network";
 
 /// What an operation occupies.
 #[derive(Clone, Debug, Default)]
@@ -29,10 +31,11 @@ impl Ticket {
         let (meta, work) = (&operation.metadata, &operation.spec.work);
         let locks = match work {
             Work::EncryptNetwork { .. } | Work::DecryptNetwork { .. } => {
-                vec!["the pod network".to_owned()]
+                vec![NETWORK.to_owned()]
             }
+            Work::Reboot(_) => vec![KEYS.to_owned(), NETWORK.to_owned()],
             Work::Deploy { project } => vec![format!("the project {project}")],
-            _ if work.claims().is_empty() => vec!["the masters' keys".to_owned()],
+            _ if work.claims().is_empty() => vec![KEYS.to_owned()],
             _ => work.claims().iter().map(|name| format!("the PVC {name}")).collect(),
         };
         Self {
