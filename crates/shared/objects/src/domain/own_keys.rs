@@ -151,6 +151,7 @@ pub static TABLE: &[Keys] = &[
     row(Label, Cli, "Pod", "compose.quorate.dev/image-probe", "Inspects an image of this project"),
     row(Label, Cli, "Pod", "network.compose.quorate.dev/*", "Is in this Compose network"),
     row(Taint, Masters, "Node", "quorate.dev/drill-drain", "A drill drains it"),
+    row(Taint, Masters, "Node", "quorate.dev/reboot", "Its pods are evicted before a reboot"),
     row(Finalizer, Masters, "PersistentVolume", "quorate.dev/docker-volume", "Its node has not removed the data yet"),
     row(Condition, Masters, "Deployment", "quorate.dev/RolledBack", "The state of the automatic rollback"),
     row(Condition, Agent, "Pod", "quorate.dev/Fencing", "Whether its node enforces the lease"),
