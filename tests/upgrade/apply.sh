@@ -6,19 +6,15 @@
 # m1 and m2 are masters and nodes, m3 is a master and m4 a standby, both without an agent. m9 is the workstation.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-# shellcheck source=tests/machines/lab.sh
-. tests/machines/lab.sh
+# shellcheck source=tests/upgrade/load.sh
+. tests/upgrade/load.sh
 exec </dev/null
 nodes=(1 2 3 4)
-
-ws() { on 9 env QUORATE_CLUSTER=/srv/shared/admin "$@"; }
-quorate() { ws quorate "$@"; }
 
 install_script() { # install_script TEXT MACHINE
     printf '#!/bin/sh\n%s\n' "$1" | on "$2" sh -ec 'cd /usr/bin; cat >next; chmod 755 next; mv next quorate'
 }
 
-deploy() { quorate apply -f - <tests/drills/web.yaml && quorate rollout status deployment/web --timeout 2m; }
 web_containers() { local nodes=(1 2) && containers; }
 
 processes() {
@@ -31,16 +27,6 @@ processes() {
 restarted() { echo "[$(comm -13 <(sort <<<"$before") <(processes | sort) | cut -d ' ' -f 1 | xargs)]"; }
 
 apply_fails() { fails "$1" on_one_line quorate upgrade apply --timeout 15s; } # apply_fails PATTERN
-
-load() { # load NAME COMMAND...: repeats it until /root/stop exists
-    # shellcheck disable=SC2016 # The machine's shell expands it.
-    printf 'until [ -e stop ]; do n=$((n + 1)); if out=$(%s 2>&1); then echo ok; else echo "FAILED $(date +%%T) $out"; fi; sleep 0.1; done
-        echo stopped\n' "${*:2}" | ws tee "$1.sh" >/dev/null
-    ws systemd-run --quiet --same-dir --setenv QUORATE_CLUSTER=/srv/shared/admin --setenv HOME=/root \
-        -p "StandardOutput=file:/root/$1.log" bash "$1.sh"
-}
-
-no_failures() { eventually ws grep -qx stopped "$1.log" && ws grep -qx ok "$1.log" && ! ws grep FAILED "$1.log"; }
 
 step "machines"
 start_lab
@@ -84,9 +70,4 @@ check "the cluster is healthy at once" healthy
 check "every process is new" prints '^\[m1-agent m1-master m2-agent m2-master m3-master m4-master\]$' restarted
 check "nothing is left" prints 'nothing to restart' quorate upgrade apply
 check "no container has restarted" test "$running" = "$(web_containers)"
-ws touch stop
-for name in web api; do
-    check "no $name request has failed" no_failures $name
-    echo "      $(ws grep -cx ok $name.log) rounds"
-done
-check "every write is stored" test "$(ws grep -cx ok api.log)" = "$(quorate get configmaps -o name | grep -c /load-)"
+stop_load
