@@ -41,6 +41,8 @@ pub(crate) struct Header {
     pub operations_evicted: i64,
     /// The error of each receiver whose last delivery failed.
     pub failing: BTreeMap<String, String>,
+    /// When each receiver has last lost a message, and a description of that.
+    pub lost: BTreeMap<String, (i64, String)>,
     /// The voters that were last seen, so that a swap is recorded even if the leader changes.
     pub voters: BTreeSet<String>,
 }

@@ -10,16 +10,19 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::delivery::{DeliveryError, Sender};
 use super::message::{Message, State};
+use super::refusals::Refusals;
 
-const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+const MAX_RETRY: Duration = Duration::from_secs(30);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), MAX_RETRY);
 /// Messages about applications alone are this many times the receiver's delay apart.
 const THROTTLE_FACTOR: u32 = 5;
 const MAX_THROTTLE: Duration = Duration::from_secs(300);
 
-type Outcome = Result<Message, DeliveryError>;
+type Outcome = (Message, Result<(), DeliveryError>);
 
 pub(super) struct Channel {
     pub receiver: Receiver,
+    pub refusals: Refusals,
     in_flight: Option<AbortOnDropHandle<Outcome>>,
     backoff: Backoff,
     not_before: Instant,
@@ -32,6 +35,7 @@ impl Channel {
         let now = Instant::now();
         Self {
             receiver,
+            refusals: Refusals::default(),
             in_flight: None,
             backoff: RETRY,
             not_before: now,
@@ -57,16 +61,16 @@ impl Channel {
         // Task "delivery": ends at its timeout. If it dies, the message is sent again.
         self.in_flight = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let sent = sender.send(&receiver, &message).await;
-            sent.map(|()| message)
+            (message, sent)
         })));
     }
 
     /// The outcome of the request, if it has ended. Does not wait for it.
     pub async fn outcome(&mut self) -> Option<Outcome> {
         let task = self.in_flight.take_if(|task| task.is_finished())?;
-        let outcome = task.await.ok()?;
+        let (message, sent) = task.await.ok()?;
         let after = Duration::from_secs(u64::from(self.receiver.after_seconds));
-        if let Ok(message) = &outcome {
+        if sent.is_ok() {
             self.backoff.reset();
             if message.state == State::Heartbeat {
                 self.not_before += after;
@@ -75,8 +79,15 @@ impl Channel {
                     Instant::now() + (after * THROTTLE_FACTOR).min(MAX_THROTTLE);
             }
         } else {
-            self.not_before = Instant::now() + self.backoff.next_delay();
+            let mut delay = self.backoff.next_delay();
+            match &sent {
+                Err(DeliveryError::Status { retry_after, .. }) => delay = delay.max(*retry_after),
+                // Quick retries would only use up its rate limit.
+                Err(DeliveryError::Ignored(_)) => delay = MAX_RETRY,
+                _ => {}
+            }
+            self.not_before = Instant::now() + delay;
         }
-        Some(outcome)
+        Some((message, sent))
     }
 }

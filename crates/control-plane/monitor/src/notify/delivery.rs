@@ -1,13 +1,15 @@
 //! HTTP delivery. No error contains any part of a URL or of a response's body, which may echo it.
 
+use std::future::pending;
 use std::time::Duration;
 
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Request, StatusCode, Uri};
+use http_body_util::{BodyExt as _, Limited};
 use k8s_openapi::api::core::v1::Secret;
 use quorate_health::receivers::{self, Format, InvalidReceiver, Receiver, Receivers};
 use quorate_host::{Io, Stream};
-use quorate_net_util::http1;
+use quorate_net_util::{http1, retry_after};
 use quorate_objects::{kinds, time};
 use quorate_proto::v1;
 use quorate_registry::Registry;
@@ -17,6 +19,10 @@ use tokio_util::either::Either;
 use super::message::{Message, State};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RETRY_AFTER_SECONDS: i64 = 3600;
+/// A response's body that is slower or longer is none of those that mean a failure.
+const BODY_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_BODY_BYTES: usize = 64;
 
 type Connection = Either<Stream, Box<dyn Io>>;
 
@@ -32,10 +38,19 @@ pub(super) enum DeliveryError {
     Certificate,
     #[error("it closed the connection without a valid HTTP response")]
     Response,
-    #[error("it responded with {0}")]
-    Status(StatusCode),
+    #[error("it responded with {status}")]
+    Status { status: StatusCode, retry_after: Duration },
+    #[error("it ignored the heartbeat, because {0}")]
+    Ignored(&'static str),
     #[error("no response within {TIMEOUT:?}")]
     Timeout,
+}
+
+impl DeliveryError {
+    /// Whether the receiver may have objected to the message, rather than being busy or away.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Status { status, .. } if !matches!(status.as_u16(), 408 | 429 | 502..=504))
+    }
 }
 
 /// Sends messages in the name of a cluster.
@@ -97,9 +112,23 @@ impl Sender {
         let body = message.body(to.format, &self.cluster_id);
         let request = request.body(body).map_err(|_| InvalidReceiver::Url)?;
         let stream = self.connect(&uri).await?;
-        let response = Box::pin(http1::response_head(stream, request)).await;
-        let status = response.map_err(|_| DeliveryError::Response)?.status();
-        if status.is_success() { Ok(()) } else { Err(DeliveryError::Status(status)) }
+        let connected = http1::connect_until(stream, pending()).await;
+        let (mut sender, _guard) = connected.map_err(|_| DeliveryError::Response)?;
+        let response = sender.send_request(request).await.map_err(|_| DeliveryError::Response)?;
+        let status = response.status();
+        if !status.is_success() {
+            let now = time::timestamp().as_second();
+            let seconds = retry_after(response.headers(), now, MAX_RETRY_AFTER_SECONDS);
+            let retry_after = Duration::from_secs(seconds.unwrap_or(0).unsigned_abs());
+            return Err(DeliveryError::Status { status, retry_after });
+        }
+        if to.format == Format::Heartbeat {
+            let body = Limited::new(response.into_body(), MAX_BODY_BYTES).collect();
+            if let Ok(Ok(body)) = tokio::time::timeout(BODY_TIMEOUT, body).await {
+                return check_heartbeat(&body.to_bytes());
+            }
+        }
+        Ok(())
     }
 
     async fn connect(&self, uri: &Uri) -> Result<Connection, DeliveryError> {
@@ -118,6 +147,15 @@ impl Sender {
             Err(error) if error.contains("certificate") => Err(DeliveryError::Certificate),
             Err(_) => Err(DeliveryError::Tls),
         }
+    }
+}
+
+/// healthchecks.io responds with 200 even to a request that it does not record.
+fn check_heartbeat(body: &[u8]) -> Result<(), DeliveryError> {
+    match body.trim_ascii() {
+        b"OK (not found)" => Err(DeliveryError::Ignored("it has no check at this URL")),
+        b"OK (rate limited)" => Err(DeliveryError::Ignored("it gets too many; raise --after")),
+        _ => Ok(()),
     }
 }
 

@@ -3,22 +3,22 @@ use quorate_health::receivers::{Format, Receiver};
 use quorate_registry::{Registry, RegistryOptions};
 use quorate_store::MemoryStore;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::history::ledger::tests::master_down;
 
-fn report(findings: Vec<Finding>) -> Report {
+pub(super) fn report(findings: Vec<Finding>) -> Report {
     let verdict = Verdict { findings, ..Verdict::default() };
     // A leader ignores reports from before its election.
     let at = Instant::now() + Duration::from_secs(1000);
     Report { verdict, observer: "m1".into(), at, is_current: true, requests: 0 }
 }
 
-async fn read_body(stream: &mut TcpStream) -> Value {
+pub(super) async fn read_body(stream: &mut (impl AsyncRead + Unpin)) -> Value {
     let mut bytes: Vec<u8> = Vec::new();
     loop {
         assert_ne!(stream.read_buf(&mut bytes).await.unwrap(), 0);

@@ -26,6 +26,8 @@ pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNSAVED_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new leader waits for a current verdict before it records any.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a lost message is a finding.
+const LOST_SECONDS: i64 = 3600;
 
 /// Lives for one term.
 pub(super) struct Leader {
@@ -87,6 +89,9 @@ impl Leader {
             };
             self.ledger.record_operations(&operations.collect::<Vec<_>>(), release_of, now);
             self.ledger.header.failing.retain(|name, _| receivers.contains_key(name));
+            self.ledger.header.lost.retain(|name, (at, _)| {
+                receivers.contains_key(name) && (now - *at).abs() < LOST_SECONDS
+            });
             for entry in self.ledger.entries.values_mut() {
                 entry.stages.retain(|name, _| receivers.contains_key(name));
             }
@@ -145,7 +150,11 @@ impl Leader {
             } else {
                 let plan =
                     Plan { receiver: name, after: channel.after(), present: &self.present, now };
-                plan.next(&self.ledger, |state| channel.is_throttled(state))
+                channel.refusals.prune(&self.ledger);
+                [false, true].into_iter().find_map(|was_refused| {
+                    let is_wanted = |id: &str| channel.refusals.contains(id) == was_refused;
+                    plan.next(&self.ledger, is_wanted, |state| channel.is_throttled(state))
+                })
             };
             if let Some(message) = message {
                 channel.start(sender, message);

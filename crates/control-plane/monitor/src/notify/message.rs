@@ -11,9 +11,13 @@ use serde_json::json;
 const MAX_JSON_FINDINGS: usize = 100;
 const MAX_SUMMARY_CODES: usize = 5;
 const MAX_LINES: usize = 10;
-const MAX_LINE_CHARS: usize = 600;
-/// Chats split a longer message, which would end its code block, and ntfy makes it an attachment.
-const MAX_TEXT_BYTES: usize = 3200;
+const MAX_LINE_BYTES: usize = 600;
+/// The lowest limit of the Slack-compatible chats: Discord refuses more than 2,000 characters.
+const MAX_CHAT_BYTES: usize = 2000;
+/// ntfy makes a longer message an attachment, or refuses it.
+const MAX_NTFY_BYTES: usize = 4095;
+/// For the code block, and the line that counts the omitted findings.
+const FRAME_BYTES: usize = 80;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -62,11 +66,15 @@ impl Message {
             Format::Slack => {
                 let mut text = escape(summary);
                 if !findings.is_empty() {
-                    text = format!("{text}\n```\n{}\n```", self.lines(&findings, escape));
+                    let lines = self.lines(&findings, escape, text.len(), MAX_CHAT_BYTES);
+                    text = format!("{text}\n```\n{lines}\n```");
                 }
                 json!({"text": text, "unfurl_links": false, "unfurl_media": false}).to_string()
             }
-            Format::Ntfy => format!("{summary}\n{}", self.lines(&findings, str::to_owned)),
+            Format::Ntfy => {
+                let lines = self.lines(&findings, str::to_owned, summary.len(), MAX_NTFY_BYTES);
+                format!("{summary}\n{lines}")
+            }
         }
     }
 
@@ -85,16 +93,24 @@ impl Message {
         ranked.into_iter().map(|(_, finding)| finding).collect()
     }
 
-    fn lines(&self, findings: &[&Finding], encode: fn(&str) -> String) -> String {
-        let (mut lines, mut bytes) = (Vec::new(), 0);
+    /// As many as fit into a text of `limit` bytes, of which the summary has `used` some.
+    fn lines(
+        &self,
+        findings: &[&Finding],
+        encode: fn(&str) -> String,
+        used: usize,
+        limit: usize,
+    ) -> String {
+        let (mut lines, mut bytes) = (Vec::new(), used + FRAME_BYTES);
         for finding in findings.iter().take(MAX_LINES) {
             let line = match self.state {
                 State::Resolved => format!("{} is over: {}", finding.code, finding.cause),
                 _ => format!("{}: {}", finding.code, finding.sentence()),
             };
-            let line = encode(&line.chars().take(MAX_LINE_CHARS).collect::<String>());
-            if bytes + line.len() <= MAX_TEXT_BYTES {
-                bytes += line.len();
+            let mut line = encode(&line);
+            line.truncate(line.floor_char_boundary(MAX_LINE_BYTES));
+            if bytes + line.len() < limit {
+                bytes += line.len() + 1;
                 lines.push(line);
             }
         }
@@ -136,8 +152,19 @@ mod tests {
         let findings = (0..500).map(long).chain([workload("shop", 7)]).collect();
         let message = Message::new(State::Firing, String::new(), findings);
         let text = message.body(Format::Ntfy, "blue");
-        assert!(text.len() < 4000 && text.contains("shop/7") && text.contains(" more;"), "{text}");
+        assert!(text.len() < 4096 && text.contains("shop/7") && text.contains(" more;"), "{text}");
         let body: Value = serde_json::from_str(&message.body(Format::Json, "blue")).unwrap();
         assert_eq!(body["omitted"], 401);
+    }
+
+    #[test]
+    fn no_length_of_a_cause_exceeds_a_receivers_limit() {
+        for length in 0..700 {
+            let finding = Finding { cause: "x".repeat(length), ..workload("shop", 0) };
+            let message = Message::new(State::Resolved, String::new(), vec![finding; 12]);
+            let chat: Value = serde_json::from_str(&message.body(Format::Slack, "blue")).unwrap();
+            assert!(chat["text"].as_str().unwrap().len() <= 2000, "{length}");
+            assert!(message.body(Format::Ntfy, "blue").len() < 4096, "{length}");
+        }
     }
 }

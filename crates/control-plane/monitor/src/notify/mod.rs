@@ -5,6 +5,7 @@ mod delivery;
 mod leader;
 mod message;
 mod plan;
+mod refusals;
 mod survivor;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_health::control_plane::codes::{NO_QUORUM, NOTIFICATION_FAILING, VOTE_WITHHELD};
+use quorate_health::control_plane::codes::{
+    NO_QUORUM, NOTIFICATION_FAILING, NOTIFICATION_LOST, VOTE_WITHHELD,
+};
 use quorate_health::receivers::{Receivers, SECRET};
 use quorate_health::{Finding, Health, Subject};
 use quorate_objects::time;
@@ -118,10 +121,11 @@ impl Notifier {
     /// Records the outcomes of the requests that have ended.
     async fn collect(&mut self, now: i64) {
         for (name, channel) in &mut self.channels {
-            let Some(outcome) = channel.outcome().await else { continue };
+            let Some((message, sent)) = channel.outcome().await else { continue };
             let ledger = self.leader.as_mut().map(|leader| &mut leader.ledger);
-            match outcome {
-                Ok(message) => {
+            match sent {
+                Ok(()) => {
+                    channel.refusals.record_acceptance(&message);
                     if let Some(outage) = &mut self.outages.ongoing
                         && survivor::message(outage).key == message.key
                     {
@@ -134,8 +138,16 @@ impl Notifier {
                 }
                 Err(error) => {
                     tracing::warn!(receiver = %name, %error, "failed to send a notification");
-                    if let Some(ledger) = ledger {
-                        ledger.header.failing.insert(name.clone(), error.to_string());
+                    let Some(ledger) = ledger else { continue };
+                    ledger.header.failing.insert(name.clone(), error.to_string());
+                    if error.is_refusal() && channel.refusals.record_refusal(&message) {
+                        let count = message.findings.len();
+                        tracing::warn!(receiver = %name, count, "dropped a refused notification");
+                        let cause = format!(
+                            "a message to the receiver {name}, about {count} finding(s), was dropped: {error}"
+                        );
+                        ledger.header.lost.insert(name.clone(), (now, cause));
+                        plan::acknowledge(ledger, name, &message, now);
                     }
                 }
             }
@@ -152,17 +164,23 @@ impl Notifier {
 
     fn findings(&self, receivers: &Receivers) -> Vec<Finding> {
         let Some(leader) = &self.leader else { return Vec::new() };
+        let subject = || Subject::new("Secret", SECRET.0, SECRET.1);
         let failing = receivers.iter().filter_map(|(name, receiver)| {
             let error = match receiver {
                 Ok(_) => leader.ledger.header.failing.get(name)?.clone(),
                 Err(invalid) => invalid.to_string(),
             };
             let cause = format!("the receiver {name} cannot be notified: {error}");
-            Some(NOTIFICATION_FAILING.finding(Subject::new("Secret", SECRET.0, SECRET.1), cause))
+            Some(NOTIFICATION_FAILING.finding(subject(), cause))
         });
-        failing.collect()
+        let lost = leader.ledger.header.lost.values();
+        failing
+            .chain(lost.map(|(_, cause)| NOTIFICATION_LOST.finding(subject(), cause.clone())))
+            .collect()
     }
 }
 
+#[cfg(test)]
+mod delivery_test;
 #[cfg(test)]
 mod failover_test;

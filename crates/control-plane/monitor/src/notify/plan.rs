@@ -60,8 +60,13 @@ impl Plan<'_> {
     }
 
     /// All that is due or, failing that, all that is over. If `is_throttled`, a message must concern
-    /// the cluster.
-    pub fn next(self, ledger: &Ledger, is_throttled: impl Fn(State) -> bool) -> Option<Message> {
+    /// the cluster. It has only entries for whose ID `is_wanted` holds.
+    pub fn next(
+        self,
+        ledger: &Ledger,
+        is_wanted: impl Fn(&str) -> bool,
+        is_throttled: impl Fn(State) -> bool,
+    ) -> Option<Message> {
         let at = |stage: Stage| -> Vec<(&String, &Entry)> {
             ledger.entries.iter().filter(|(_, entry)| entry.is_at(self.receiver, stage)).collect()
         };
@@ -79,7 +84,10 @@ impl Plan<'_> {
         recovering.remove("");
         over.retain(|(_, entry)| !recovering.contains(entry.finding.machine.as_str()));
 
-        let candidates = [(State::Firing, at(Stage::Due)), (State::Resolved, over)];
+        let mut candidates = [(State::Firing, at(Stage::Due)), (State::Resolved, over)];
+        for (_, entries) in &mut candidates {
+            entries.retain(|(id, _)| is_wanted(id));
+        }
         let (state, entries) = candidates.into_iter().find(|(state, entries)| {
             entries
                 .iter()
@@ -95,7 +103,7 @@ impl Plan<'_> {
     }
 }
 
-/// Records that `receiver` has accepted `message`.
+/// Records that `receiver` has accepted `message`, or that it was dropped.
 pub(super) fn acknowledge(ledger: &mut Ledger, receiver: &str, message: &Message, now: i64) {
     for id in &message.entries {
         if let Some(entry) = ledger.entries.get_mut(id) {

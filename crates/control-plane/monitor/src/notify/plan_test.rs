@@ -16,7 +16,9 @@ fn messages(faults: &[(Finding, Range<i64>)], receiver_up: i64) -> Vec<(i64, Sta
         let present = ledger.record_findings(&findings, true, now);
         let plan = Plan { receiver: "chat", after: 60, present: &present, now };
         plan.mark_due(&mut ledger);
-        if let Some(message) = plan.next(&ledger, |_| false).filter(|_| now >= receiver_up) {
+        if let Some(message) =
+            plan.next(&ledger, |_| true, |_| false).filter(|_| now >= receiver_up)
+        {
             acknowledge(&mut ledger, "chat", &message, now);
             sent.push((now, message.state, message.findings.len()));
         }
@@ -66,6 +68,6 @@ fn the_throttle_does_not_delay_the_clusters_findings() {
         let present = ledger.record_findings(&[finding], true, 1);
         let plan = Plan { receiver: "chat", after: 0, present: &present, now: 1 };
         plan.mark_due(&mut ledger);
-        assert_eq!(plan.next(&ledger, |_| true).is_some(), is_sent);
+        assert_eq!(plan.next(&ledger, |_| true, |_| true).is_some(), is_sent);
     }
 }
