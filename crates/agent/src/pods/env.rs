@@ -23,6 +23,9 @@ use super::budget::{Budget, BudgetError};
 /// Bytes charged per variable in addition to its name and value.
 const VARIABLE_OVERHEAD_BYTES: usize = 64;
 
+/// A container's environment, by name.
+pub type Variables = BTreeMap<String, String>;
+
 /// Why a variable, or a reference to a field or an object, cannot be resolved.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum EnvError {
@@ -72,7 +75,7 @@ pub fn variables(
     container: &Container,
     lookup: &SharedLookup,
     node: &NodeValues,
-) -> Result<BTreeMap<String, String>, EnvError> {
+) -> Result<Variables, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut all = BTreeMap::new();
     let links = pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
@@ -108,6 +111,40 @@ pub fn variables(
         if let Some(value) = value {
             all.insert(variable.name.clone(), value);
         }
+    }
+    Ok(all)
+}
+
+/// Builds a container's environment from `old`, that of an earlier instance. Only the downward API,
+/// such as the pod's IP, and the values that refer to it are resolved again.
+///
+/// # Errors
+/// If a field cannot be resolved, or the variables exceed their size budget.
+pub fn inherit(
+    old: &Variables,
+    pod: &Pod,
+    container: &Container,
+    lookup: &SharedLookup,
+    node: &NodeValues,
+) -> Result<Variables, EnvError> {
+    let mut all = old.clone();
+    let (budget, check_budget) = (Budget::environment(), Budget::environment());
+    for variable in container.env.iter().flatten() {
+        let before = old.get(&variable.name);
+        let literal = variable.value.as_deref().filter(|value| !value.is_empty());
+        let value = match (literal, &variable.value_from) {
+            // A mismatch means that the text refers to a value that was overridden, or set later.
+            (Some(text), _) if expand(text, old, &check_budget).ok().as_ref() == before => {
+                Some(expand(text, &all, &budget)?)
+            }
+            (None, Some(it)) if it.field_ref.is_some() || it.resource_field_ref.is_some() => {
+                let value = from_source(pod, container, it, lookup, node)?;
+                budget.charge(value.as_ref().map_or(0, String::len))?;
+                value
+            }
+            _ => before.cloned(),
+        };
+        all.extend(value.map(|value| (variable.name.clone(), value)));
     }
     Ok(all)
 }

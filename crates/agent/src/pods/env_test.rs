@@ -163,3 +163,23 @@ fn env_from_keeps_keys_that_are_not_identifiers() {
         assert_eq!(all.get(name).map(String::as_str), Some("v"), "{name}");
     }
 }
+
+#[test]
+fn inherited_variables_equal_fresh_ones_at_a_new_ip() {
+    let container = parse(json!({"name": "c", "envFrom": [{"secretRef": {"name": "s"}}], "env": [
+        {"name": "EARLY", "value": "$(IP)"},
+        {"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
+        {"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "s", "key": "P"}}},
+        {"name": "URL", "value": "$(KEY)@$(IP)"},
+        {"name": "P", "value": "$(P)+$$(IP)"},
+    ]}));
+    let pod = parse(json!({"metadata": {"namespace": "d"}}));
+    // The value is "$(IP)".
+    let secret = json!({"kind": "Secret", "metadata": {"name": "s", "namespace": "d"},
+        "data": {"P": "JChJUCk="}});
+    let at = |ip: &str| NodeValues { pod_ip: ip.into(), ..Default::default() };
+    let fresh = |ip| variables(&pod, &container, &lookup(std::slice::from_ref(&secret)), &at(ip));
+    let inherited = inherit(&fresh("1").unwrap(), &pod, &container, &lookup(&[]), &at("2"));
+    assert_eq!(inherited, fresh("2"));
+    assert_eq!(inherited.unwrap()["URL"], "$(IP)@2");
+}

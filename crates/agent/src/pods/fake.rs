@@ -1,7 +1,7 @@
 //! Fake in-memory container runtime, for unit tests of the code that uses the `Runtime` trait.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,7 @@ pub(crate) struct State {
     pub(crate) update_error: Option<String>,
     /// The spec of every container that was started.
     pub(crate) container_specs: Vec<ContainerSpec>,
+    environments: BTreeMap<String, Vec<String>>,
     next: u32,
 }
 
@@ -206,9 +207,15 @@ impl Runtime for Fake {
         made.created_at = quorate_objects::time::timestamp();
         made.started_at = Some(quorate_objects::time::timestamp());
         made.resources = spec.resources;
+        state.environments.insert(made.id.clone(), spec.env.clone());
         state.records.push(made);
         state.container_specs.push(spec.clone());
         Ok(())
+    }
+
+    async fn environment(&self, id: &str) -> Result<Option<Vec<String>>, RuntimeError> {
+        let state = self.state.lock();
+        Ok(state.records.iter().find(|r| r.id == id).and(state.environments.get(id)).cloned())
     }
 
     async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {

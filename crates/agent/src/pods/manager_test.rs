@@ -20,6 +20,9 @@ use crate::pods::tokens::TokenCache;
 #[path = "worker/worker_test.rs"]
 mod worker;
 
+#[path = "worker/reboot_test.rs"]
+mod reboot;
+
 #[path = "worker/restore_hook_test.rs"]
 mod restore_hook;
 

@@ -84,12 +84,17 @@ impl TokenCache {
         *self.outdated_before.lock() = Some(Instant::now() + KEY_CHANGE_DELAY);
     }
 
+    /// Whether the agent has only just started, and may not have reached the masters yet.
+    pub(super) fn is_starting(&self) -> bool {
+        self.created.elapsed() < CONNECT_TIMEOUT
+    }
+
     /// Waits for the first connection to a master, if the agent has only just started.
     pub(super) async fn connects_at_startup(&self) -> bool {
-        let deadline = self.created + CONNECT_TIMEOUT;
-        if Instant::now() >= deadline {
+        if !self.is_starting() {
             return false;
         }
+        let deadline = self.created + CONNECT_TIMEOUT;
         let mut channel = self.channel.clone();
         let connected = async move { channel.wait_for(Option::is_some).await.is_ok() };
         tokio::time::timeout_at(deadline, connected).await.unwrap_or(false)

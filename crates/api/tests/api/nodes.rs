@@ -89,6 +89,27 @@ async fn node_receives_full_assignments_then_deltas() {
 }
 
 #[tokio::test]
+async fn node_learns_whether_to_keep_secrets_and_no_other_setting() {
+    let (master, options) = (Master::start().await, WriteOptions::default());
+    let config = |keep: bool| {
+        json!({"apiVersion": "quorate.dev/v1", "kind": "ClusterConfig",
+            "metadata": {"name": "cluster"}, "spec": {"keepSecretsOnNodes": keep}})
+    };
+    let mut session = session(&master, 1).await;
+    assert!(!assignments(&mut session).await.keep_secrets);
+    let mut off = config(false);
+    let created = master.create(config(true)).await;
+    off["metadata"]["resourceVersion"] = json!(created.revision.to_string());
+    while !assignments(&mut session).await.keep_secrets {}
+
+    let mut session = self::session(&master, 2).await;
+    let full = assignments(&mut session).await;
+    assert!(full.keep_secrets && full.set.iter().all(|object| object.name != "cluster"));
+    master.registry.update(off, &options).await.unwrap();
+    while assignments(&mut session).await.keep_secrets {}
+}
+
+#[tokio::test]
 async fn agent_reporting_held_objects_receives_delta() {
     let master = Master::start().await;
     let registry = &master.registry;

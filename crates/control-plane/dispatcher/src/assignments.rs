@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::node_features::Feature;
+use quorate_objects::own::cluster_config::{self, ClusterConfig};
 use quorate_objects::pod_network::{SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_objects::{Kind, kinds, pushed_image, storage};
 use quorate_proto::v1;
@@ -69,6 +70,7 @@ pub(crate) async fn send(
         if full {
             known = AgentView::new(session, None);
         }
+        let kept_secrets = known.keeps_secrets;
         let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
         // The Services must not be older than those of the previous leader, or than a pod, whose
         // environment names them.
@@ -80,10 +82,11 @@ pub(crate) async fn send(
         };
         let tell = complete
             || !delta.is_empty()
+            || known.keeps_secrets != kept_secrets
             || !services.set.is_empty()
             || !services.removed.is_empty();
-        let mut message =
-            v1::Assignments { incarnation, ..delta.encode(term, revision, full, complete) };
+        let mut message = delta.encode(term, revision, full, complete);
+        (message.incarnation, message.keep_secrets) = (incarnation, known.keeps_secrets);
         message.removed.extend(services.removed);
         // Do not hold the permit while sending, which can block on a slow agent.
         sync.release();
@@ -138,9 +141,8 @@ impl Delta {
             set: self.set.values().map(|object| projection::object(object)).collect(),
             removed: removed.collect(),
             routes: self.routes,
-            incarnation: None,
-            continued: false,
             policies: self.policies,
+            ..v1::Assignments::default()
         }
     }
 }
@@ -158,6 +160,8 @@ struct AgentView {
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     policies: PolicyView,
     config_budget: ConfigBudget,
+    /// The only part of the ClusterConfig that a node learns.
+    keeps_secrets: bool,
 }
 
 impl AgentView {
@@ -181,6 +185,7 @@ impl AgentView {
             references: BTreeMap::new(),
             policies: PolicyView::default(),
             config_budget: ConfigBudget::default(),
+            keeps_secrets: false,
         }
     }
 
@@ -213,9 +218,11 @@ impl AgentView {
         // Subscribe to the references before reading them, so that no change is missed. PVCs name
         // PVs, and those name further objects, so reread them after subscribing until none is new.
         let mut wanted = direct.clone();
+        let settings = ObjectKey::new(&cluster_config::KIND, "", cluster_config::NAME);
+        let settings = (!self.without_services).then_some(settings);
         loop {
             wanted.extend(cache.read(|view| self.volumes(view, &direct)));
-            subscription.refer(wanted.clone());
+            subscription.refer(wanted.iter().chain(&settings).cloned().collect());
             if cache.read(|view| self.volumes(view, &direct)).iter().all(|key| wanted.contains(key))
             {
                 break;
@@ -224,6 +231,9 @@ impl AgentView {
         let (referenced, revision) =
             cache.read(|view| (self.complete(view, &wanted, &mut delta), view.revision()));
         self.config_budget.enforce(referenced, &mut delta.set);
+        let config = settings.and_then(|key| cache.get(key.kind, "", &key.name));
+        let config = config.and_then(|object| object.typed::<ClusterConfig>().ok());
+        self.keeps_secrets = config.is_some_and(|it| it.spec.keep_secrets_on_nodes == Some(true));
         (delta, revision)
     }
 

@@ -262,3 +262,54 @@ fn secrets_stay_off_disk_and_reboot_marks_them_lost() {
     assert!(all.apply(message(3, true, Vec::new())).unwrap().configs);
     assert!(!all.has_lost_secret("d", "s"), "it was deleted meanwhile");
 }
+
+#[test]
+fn mounted_secrets_are_kept_only_with_the_setting_and_their_pod() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(FILE);
+    let with = |kind: &str, name: &str, mut json: Value| {
+        json["kind"] = json!(kind);
+        json["metadata"] = json!({"name": name, "namespace": "d", "uid": name});
+        v1::Object { json: json.to_string().into(), ..object(kind, name, name) }
+    };
+    let names = ["file", "projected", "token", "variable"];
+    let secrets = names.map(|name| {
+        let type_ = if name == "token" { "kubernetes.io/service-account-token" } else { "Opaque" };
+        with("Secret", name, json!({"type": type_, "data": {"key": "aHVudGVy"}}))
+    });
+    let pod = |phase: &str| {
+        let spec = json!({
+            "containers": [{"name": "c", "envFrom": [{"secretRef": {"name": "variable"}}]}],
+            "volumes": [
+                {"name": "a", "secret": {"secretName": "file"}},
+                {"name": "b", "projected": {"sources": [{"secret": {"name": "projected"}}]}},
+                {"name": "c", "secret": {"secretName": "token"}}]});
+        with("Pod", "p", json!({"spec": spec, "status": {"phase": phase}}))
+    };
+    let told = |keep_secrets, pod: v1::Object| {
+        let set = secrets.iter().cloned().chain([pod]).collect();
+        v1::Assignments { keep_secrets, ..message(1, true, set) }
+    };
+    let reboot = |all: &mut Assignments| {
+        all.save(&file).unwrap();
+        std::fs::remove_dir_all(quorate_node_fs::memory_dir(folder.path()).unwrap()).unwrap();
+        *all = Assignments::load(&file).unwrap();
+        let kept: Vec<_> = names.into_iter().filter(|it| !all.has_lost_secret("d", it)).collect();
+        let on_disk = std::fs::read_to_string(&file).unwrap().matches("aHVudGVy").count();
+        assert_eq!(on_disk, kept.len());
+        kept
+    };
+    let mut all = Assignments::default();
+    for last in [
+        told(false, pod("Running")),
+        told(true, pod("Failed")),
+        told(true, object("Pod", "q", "q")),
+    ] {
+        all.apply(told(true, pod("Running"))).unwrap();
+        for _ in 0..2 {
+            assert_eq!(reboot(&mut all), ["file", "projected"]);
+        }
+        all.apply(last).unwrap();
+        assert!(reboot(&mut all).is_empty());
+    }
+}

@@ -1,13 +1,13 @@
 //! Assignment cache: the pods that the leader has assigned to this node and the objects they need.
 //! It is persisted, so that the node keeps working without a control plane and across agent
-//! restarts. Secrets are persisted in memory only (`secrets.rs`).
+//! restarts. By default, Secrets are persisted in memory only (`secrets.rs`).
 
 mod change;
 pub mod fence;
 mod holding;
 pub mod policies;
 mod record;
-mod secrets;
+pub mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -83,6 +83,8 @@ pub struct Assignments {
     /// Secrets whose content was lost in a reboot. Cleared when a leader has sent the complete
     /// assignments.
     lost_secrets: BTreeSet<SecretId>,
+    /// The ClusterConfig's `keepSecretsOnNodes`, as a leader last sent it.
+    keeps_secrets: bool,
     claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
     volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
     csi_drivers: BTreeMap<Key, CachedObject<CSIDriver>>,
@@ -101,9 +103,11 @@ struct Stored<T> {
     routes: NodeRoutes,
     #[serde(default)]
     policies: Option<Policies>,
-    /// The identities of the cached Secrets. Their content is not in this file.
+    /// The identities of the cached Secrets. Only the kept ones are also among `objects`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     secrets: BTreeSet<SecretId>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keeps_secrets: bool,
 }
 
 impl Assignments {
@@ -133,8 +137,9 @@ impl Assignments {
         {
             all.put(record, &mut Change::default());
         }
-        // Earlier releases stored Secrets among the objects.
-        let on_disk = !all.secrets.is_empty();
+        all.keeps_secrets = stored.keeps_secrets;
+        // Earlier releases stored all Secrets among the objects.
+        let on_disk = !all.secrets.is_empty() && !all.keeps_secrets;
         all.lost_secrets = stored.secrets;
         for secret in secrets::load(path) {
             if all.lost_secrets.remove(&SecretId::of(&secret)) {
@@ -152,12 +157,14 @@ impl Assignments {
     /// # Errors
     /// If a write fails.
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let (contents, objects): (Vec<&Record>, Vec<&Record>) =
+        let (contents, mut objects): (Vec<&Record>, Vec<&Record>) =
             self.records().partition(|record| record.header.kind == "Secret");
+        objects.extend(secrets::to_keep(self));
         let in_memory = secrets::save(path, &contents);
         let ids = contents.into_iter().map(SecretId::of);
         let stored = Stored {
             secrets: ids.chain(self.lost_secrets.iter().cloned()).collect(),
+            keeps_secrets: self.keeps_secrets,
             fence: self.fence.clone(),
             objects,
             routes: self.routes.clone(),
@@ -193,6 +200,7 @@ impl Assignments {
         let complete = message.full || message.complete;
         let mut change = Change { confirmed: complete && !self.confirmed, ..Change::default() };
         self.confirmed |= complete;
+        self.keeps_secrets = message.keep_secrets;
         if complete && !self.lost_secrets.is_empty() {
             self.lost_secrets.clear();
             change.configs = true;

@@ -446,6 +446,12 @@ pub trait Runtime: Send + Sync + 'static {
     /// `ContainerInfo::error` has the reason.
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError>;
 
+    /// The `NAME=value` entries that a container was created with, including those of its image;
+    /// `None` if it does not exist.
+    async fn environment(&self, _id: &str) -> Result<Option<Vec<String>>, RuntimeError> {
+        Ok(None)
+    }
+
     /// Changes the limits of a running container.
     async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError>;
 

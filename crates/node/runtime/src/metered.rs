@@ -74,6 +74,10 @@ impl Runtime for Metered {
         self.metrics.measure("start_container", self.inner.start_container(spec)).await
     }
 
+    async fn environment(&self, id: &str) -> Result<Option<Vec<String>>, RuntimeError> {
+        self.inner.environment(id).await
+    }
+
     async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {
         self.metrics.measure("update_container", self.inner.update(id, resources)).await
     }

@@ -25,7 +25,7 @@ use self::error::ResolveError;
 pub use self::isolation::needs_selinux;
 pub use self::security::leaves_user_to_image;
 use super::budget::Budget;
-use super::env::{NodeValues, expand, variables};
+use super::env::{NodeValues, Variables, expand, inherit, variables};
 use super::metadata::{grace, pod_ref};
 use super::volumes::{self, mounts, service_account};
 use super::{etc_files, termination};
@@ -97,7 +97,6 @@ pub fn pull_policy(container: &Container) -> PullPolicy {
 }
 
 /// Parameters of a container to create that do not come from the Pod.
-#[derive(Debug, Clone)]
 pub struct CreateParams<'a> {
     pub role: Role,
     /// See `ContainerInfo::attempt`.
@@ -106,6 +105,8 @@ pub struct CreateParams<'a> {
     pub failures: u32,
     /// ID of the sandbox to join.
     pub sandbox: &'a str,
+    /// The variables of an earlier instance, in place of Secrets that were lost in a reboot.
+    pub inherited: Option<Variables>,
 }
 
 pub struct VolumeInputs<'a> {
@@ -136,7 +137,10 @@ pub fn container(
     image_user: &str,
 ) -> Result<ContainerSpec, ResolveError> {
     let pod_spec = pod.spec.as_ref().ok_or(ResolveError::NoSpec)?;
-    let env = variables(pod, container, lookup, node)?;
+    let env = match &params.inherited {
+        Some(old) => inherit(old, pod, container, lookup, node)?,
+        None => variables(pod, container, lookup, node)?,
+    };
     let binds = match volumes {
         Some(VolumeInputs { folder, claimed, tokens, dns_server }) => {
             let mut places = volumes::prepare(folder, pod, lookup, node, &tokens)?;

@@ -57,7 +57,9 @@ async fn pull(
         ));
     }
     context.pulled.record_use(&image);
-    if let Some(found) = before.as_ref().filter(|_| policy != PullPolicy::Always) {
+    let is_restart = previous.is_some_and(|previous| previous.image == image);
+    let refreshes = policy == PullPolicy::Always && !(is_restart && lacks_login(context, pod));
+    if let Some(found) = before.as_ref().filter(|_| !refreshes) {
         let text = format!("Container image \"{image}\" already present on machine");
         events.normal(part, "Pulled", text);
         return Ok(found.clone());
@@ -88,13 +90,16 @@ async fn pull(
         Ok(pulled) => pulled,
         Err(why) => {
             context.pulled.report_shortage();
-            let is_restart = previous.is_some_and(|previous| previous.image == image);
             let error = failed(ImageError::Pull { image, message: why.to_string() });
             return before.filter(|_| is_restart).ok_or(error);
         }
     };
     if matches!(pulled, Err(ImageError::Pull { .. })) && !secrets.problems.is_empty() {
-        let remedy = "create it with `kubectl create secret docker-registry`";
+        let remedy = if lacks_login(context, pod) {
+            "this node has rebooted, and waits for a master to send it again"
+        } else {
+            "create it with `kubectl create secret docker-registry`"
+        };
         let message = format!("{}; {remedy}", secrets.problems.join("; "));
         events.warning(part, "FailedToRetrieveImagePullSecret", message);
     }
@@ -107,4 +112,11 @@ async fn pull(
     let took = begun.elapsed().as_secs_f64();
     events.normal(part, "Pulled", format!("Successfully pulled image \"{image}\" in {took:.3}s"));
     Ok(after)
+}
+
+/// Whether one of the pod's `imagePullSecrets` was lost in a reboot.
+fn lacks_login(context: &Context, pod: &Pod) -> bool {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let mut secrets = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+    secrets.any(|secret| context.objects.read().has_lost_secret(namespace, &secret.name))
 }

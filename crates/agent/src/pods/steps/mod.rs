@@ -2,6 +2,7 @@
 //! removes containers, including their lifecycle hooks.
 
 mod image;
+mod lost_secrets;
 mod oom_group;
 mod pushed_image;
 mod restore_hook;
@@ -17,7 +18,6 @@ use quorate_network::bridge::NetworkState;
 use quorate_network::dns;
 use quorate_network::host::mtu;
 use quorate_objects::compose_probe::{ANSWERED, DESCRIBE_IMAGE, SEED};
-use quorate_objects::pod::controller_of;
 use quorate_objects::service_account::ROOT_CA;
 use quorate_objects::volume_identity::annotation;
 use quorate_runtime::{ContainerInfo, ContainerSpec, ImageInfo, PidNamespace, Role, RuntimeError};
@@ -50,16 +50,6 @@ fn target(
     }
 }
 
-/// Whether the pod may have been replaced while the node was unreachable, and must not run twice: a
-/// StatefulSet has one pod per name, a Job's work must be done once, and a volume may have moved.
-pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
-    let owner = controller_of(&pod.metadata).map(|owner| owner.kind.as_str());
-    let is_confirmed = context.objects.read().is_confirmed();
-    !is_confirmed
-        && (matches!(owner, Some("StatefulSet" | "Job"))
-            || claims::may_move(&context.lookup(), pod))
-}
-
 /// Executes one step for a pod that should be running. `told` is its last reported status. `limits`
 /// is the pod used to size its cgroup, which differs from `pod` during a resize.
 ///
@@ -89,8 +79,8 @@ pub async fn execute(
         }
         Step::StartSandbox { attempt } => start_sandbox(context, pod, limits, told, *attempt).await,
         Step::Start { role, name, attempt, failures, sandbox } => {
-            let params =
-                CreateParams { role: *role, attempt: *attempt, failures: *failures, sandbox };
+            let (role, attempt, failures) = (*role, *attempt, *failures);
+            let params = CreateParams { role, attempt, failures, sandbox, inherited: None };
             start_container(context, pod, limits, records, name, params).await
         }
     }
@@ -217,6 +207,7 @@ async fn start_container(
     }
     let admitted = context.policy.admit(&context.objects, pod).await;
     admitted.map_err(|error| StepError::failed(POLICY_NOT_ENFORCED, error))?;
+    let inherited = lost_secrets::inherited_variables(context, pod, &container, records).await?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
     // A debugger must find the pod as it is.
     let stoppable: &[ContainerInfo] = if params.role == Role::Ephemeral { &[] } else { records };
@@ -239,7 +230,7 @@ async fn start_container(
     // This writes the volumes, and so blocks on disk I/O.
     let resolved = quorate_host::spawn_blocking(move || {
         let lookup = shared.lookup();
-        let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
+        let params = CreateParams { role, attempt, failures, sandbox: &sandbox, inherited };
         let folder = shared.data_dir.as_deref();
         let volumes = folder.map(|folder| VolumeInputs { folder, claimed, tokens, dns_server });
         resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)

@@ -18,7 +18,7 @@ use super::error::VolumeError;
 use super::identity::{self, IdentityError, Purpose};
 use super::mounter::{self, NOT_VISIBLE};
 use super::paths::uid_of;
-use super::{csi, disk, host_path, is_external, mounts, remount, secrets, volumes_of};
+use super::{csi, disk, host_path, is_external, mounts, remount, volumes_of};
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
 use crate::pods::events::Recorder;
 use crate::pods::metadata::pod_ref;
@@ -48,15 +48,13 @@ struct Resolved {
 /// A volume that a driver mounts has an empty `folder`, because its content is not there yet.
 ///
 /// # Errors
-/// If a PVC is held or not bound yet, its PV cannot be used on this node, or the pod must wait for a
-/// Secret that was lost in a reboot.
+/// If a PVC is held or not bound yet, or its PV cannot be used on this node.
 pub async fn mount_sources(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
     first: bool,
     stoppable: &[ContainerInfo],
 ) -> Result<BTreeMap<String, MountSource>, StepError> {
-    secrets::check_available(&context.objects.read(), pod).map_err(waiting)?;
     let lookup = context.lookup();
     let mut sources = Vec::new();
     for (volume, claim) in storage::claims_of(pod) {

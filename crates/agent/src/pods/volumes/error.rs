@@ -68,11 +68,6 @@ pub enum VolumeError {
     RemoveDiskCopy { source: io::Error },
     #[error("failed to create the mount point {target}: {source}")]
     MountPoint { target: String, source: io::Error },
-    #[error(
-        "waiting for a master to send secret \"{name}\" again: nodes keep Secrets only in \
-         memory, and this node has rebooted"
-    )]
-    SecretLost { name: String },
     #[error("the shared directory {device}: {source}")]
     InSharedDirectory { device: String, source: Box<Self> },
     #[error("it has no spec")]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_assignments::secrets;
 use quorate_csi::Scope;
 use quorate_net_util::Backoff;
 use quorate_objects::fencing::is_force_deleted;
@@ -17,8 +18,10 @@ use tracing::{info, warn};
 use super::{Desired, RESYNC_INTERVAL, RETRY_DELAY, Synced, Worker};
 use crate::pods::context::Context;
 use crate::pods::host_ports::Admission;
-use crate::pods::plan::{PORTS_TAKEN_MESSAGE, Step, Termination, deadline, is_over, plan_end};
-use crate::pods::steps::{FailedProbes, MIN_GRACE, stop_all};
+use crate::pods::plan::{
+    PORTS_TAKEN_MESSAGE, Step, Termination, deadline, is_over, newest, plan_end,
+};
+use crate::pods::steps::{FailedProbes, MIN_GRACE, find_container, stop_all};
 use crate::pods::{metadata, volumes};
 
 /// Grace period of orphaned containers that carry none in their labels.
@@ -205,7 +208,9 @@ impl Worker {
             || (over && reason == Some("Evicted"));
         let mut removed = false;
         if evicted || self.context.evictions.reclaims_containers() {
-            for record in present.iter().filter(|record| record.ended()) {
+            let is_needed =
+                |it: &ContainerInfo| !over && !evicted && holds_secrets(pod, present, it);
+            for record in present.iter().filter(|&record| record.ended() && !is_needed(record)) {
                 self.remove_container(present, &record.id).await?;
                 removed = true;
             }
@@ -302,4 +307,13 @@ impl Worker {
         warn!(pod = %self.pod, %error, "failed to remove pod volumes");
         error.kind() == io::ErrorKind::PermissionDenied
     }
+}
+
+/// Whether the container has the last copy of its variables from Secrets, which the next instance
+/// needs after a reboot without a leader.
+fn holds_secrets(pod: &Pod, present: &[ContainerInfo], record: &ContainerInfo) -> bool {
+    record.role != Role::Ephemeral
+        && newest(present, record.role, &record.container).is_some_and(|it| it.id == record.id)
+        && find_container(pod, record.role, &record.container)
+            .is_some_and(|container| secrets::in_variables_of(&container).next().is_some())
 }

@@ -31,7 +31,7 @@ use super::context::{
 use super::events::Recorder;
 use super::plan::{Plan, Step, StepFailure, WorkerState, is_over, plan, sandbox_ip};
 use super::probe::prober::Prober;
-use super::steps::{FailedProbes, execute, needs_leader_confirmation, node_values};
+use super::steps::{FailedProbes, execute, node_values};
 use super::volumes;
 use super::volumes::{csi, service_account};
 use crate::eviction::Eviction;
@@ -195,10 +195,9 @@ impl Worker {
         self.report_status(&pod, &records, now);
         let Plan { mut step, wake } = plan(&pod, &records, &self.memory, now);
         if matches!(step, Step::StartSandbox { .. })
-            && (needs_leader_confirmation(&self.context, &pod)
-                || writers::may_be_replaced(&self.context, &pod))
+            && let Some(reason) = writers::reason_to_await_leader(&self.context, &pod)
         {
-            info!(pod = %self.pod, "deferring pod start until the leader confirms the assignment");
+            info!(pod = %self.pod, reason, "deferring pod start until the leader confirms the assignment");
             step = Step::Idle;
         }
         if shutting_down && matches!(step, Step::StartSandbox { .. }) {

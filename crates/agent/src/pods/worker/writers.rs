@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
-use quorate_objects::pod::is_deleting;
+use quorate_objects::pod::{controller_of, is_deleting};
 use quorate_objects::pod_data::{self, Data};
 use quorate_objects::{storage, volume_access};
 use quorate_runtime::{ContainerInfo, Role};
 
 use crate::pods::context::{CONTAINER_CREATING, Context, StepError};
+use crate::pods::volumes::claims;
 
 struct Known {
     pod: Arc<Pod>,
@@ -112,19 +113,26 @@ fn rival(exclusive: &[String], record: &ContainerInfo, other: &Known) -> Option<
     })
 }
 
-/// Whether the pod is known only from saved assignments, and a replacement on another node may be
-/// writing to its data.
-pub(super) fn may_be_replaced(context: &Context, pod: &Pod) -> bool {
+/// Why a pod that is known only from saved assignments must not start. It may have been replaced
+/// while the node was unreachable.
+pub(super) fn reason_to_await_leader(context: &Context, pod: &Pod) -> Option<&'static str> {
     if context.objects.read().is_confirmed() {
-        return false;
+        return None;
+    }
+    match controller_of(&pod.metadata).map(|owner| owner.kind.as_str()) {
+        Some("StatefulSet") => return Some("its StatefulSet may run it on another node"),
+        Some("Job") => return Some("its Job may have run on another node"),
+        _ => {}
     }
     let lookup = context.lookup();
-    pod_data::written(pod).iter().any(|data| match data {
+    let writes_to_share = pod_data::written(pod).iter().any(|data| match data {
         Data::Claim { namespace, name } => lookup
             .claim(namespace, name)
             .and_then(|claim| lookup.volume(storage::volume_of(&claim)?))
             .is_some_and(|volume| pod_data::is_network_share(&volume)),
         Data::HostPath(_) => false,
         Data::Nfs { .. } => true,
-    })
+    });
+    (writes_to_share || claims::may_move(&lookup, pod))
+        .then_some("a replacement on another node may be using its network share")
 }

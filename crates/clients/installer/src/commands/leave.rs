@@ -29,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const OFFER_TIME: Duration = Duration::from_secs(10);
 const JOIN_AGAIN: &str =
     "first add this machine again under its name, with `quorate setup` or `quorate join`";
+/// The file in an agent's data directory that may hold Secrets.
+const ASSIGNMENTS: &str = "assignments.json";
 /// A file in the data directory of an agent that has mounted a CSI volume.
 const CSI_LEDGER: &str = "csi.json";
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
@@ -250,6 +252,7 @@ impl Leave {
                 let docker = installed.settings.flag_values("AGENT_OPTIONS", "--docker").pop();
                 let purged = purge_node(context, &dir, docker.as_deref(), self.volumes).await;
                 if self.forced("remove the node's containers", purged)?.is_none() {
+                    remove_file(&dir.join(ASSIGNMENTS))?;
                     eprintln!("Run `quorate purge --data-dir {}` later.", dir.display());
                     continue;
                 }

@@ -374,6 +374,11 @@ impl Runtime for Docker {
         self.adapter.start(&id).await
     }
 
+    async fn environment(&self, id: &str) -> Result<Option<Vec<String>>, RuntimeError> {
+        let found = self.adapter.inspect(id).await?;
+        Ok(found.and_then(|found| Some(found.config?.env.unwrap_or_default())))
+    }
+
     async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {
         let updated = self.adapter.update(id, spec::update(resources)).await;
         self.cache.invalidate(id);
