@@ -6,8 +6,9 @@ use std::error::Error;
 
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use quorate_dispatcher::{Shared, all_images};
+use quorate_dispatcher::{Shared, all_images, streams};
 use quorate_health::{MasterObservation, Seen};
+use quorate_monitor::ingress::{Backend, PortCheck};
 use quorate_monitor::{ANSWER_TIMEOUT, Sources};
 use quorate_objects::api_address;
 use quorate_proto::v1;
@@ -116,6 +117,24 @@ impl Sources for Observer {
 
     fn images(&self) -> v1::ListImagesResponse {
         all_images(&self.shared)
+    }
+}
+
+/// Checks the ports of pods through their agents.
+pub(crate) struct Agents(pub Shared);
+
+impl PortCheck for Agents {
+    fn accepts<'a>(&'a self, backend: &'a Backend) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let options = v1::PortForwardOptions { port: backend.port.into() };
+            let kind = v1::stream_request::Kind::PortCheck(options);
+            let opened = streams::open(&self.0, &backend.namespace, &backend.pod, kind).await;
+            let mut stream = opened.ok()?;
+            match stream.output.next().await?.ok()? {
+                v1::output::Data::Exit(exit) => Some(exit.code == 0),
+                _ => None,
+            }
+        })
     }
 }
 

@@ -14,8 +14,8 @@ use quorate_etcd_api as etcd;
 use quorate_etcd_api::{Etcd, EtcdOptions, GatewayLayer};
 use quorate_host::Bound;
 use quorate_metrics::Collect;
-use quorate_monitor::Monitor;
 use quorate_monitor::notify::Sender;
+use quorate_monitor::{Monitor, ingress};
 use quorate_objects::own::cluster_config::{self, ClusterConfig};
 use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
@@ -59,7 +59,7 @@ use crate::grpc::restore::RestoreService;
 use crate::grpc::scheduler::{Explain, SchedulerService, WhatIf};
 use crate::hints::Hints;
 use crate::middleware::{AuditLog, RequestFilterLayer};
-use crate::observer::Observer;
+use crate::observer::{Agents, Observer};
 use crate::outbound::Outbound;
 use crate::prometheus;
 use crate::rest::{Backends, MAX_NODE_LOG_READS, Outage, Rest};
@@ -237,7 +237,7 @@ impl Server {
         let rest = Arc::new(self.rest(&nodes, &auth, &cancel));
         let _probes = rest.start_aggregation();
         let etcd = self.etcd(&auth, &cancel).await?;
-        let _monitor = self.start_monitor(&nodes, &auth);
+        let _monitor = self.start_monitor(&nodes, &auth, &rest);
         let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
         let audit = self.options.audit.clone();
         let filter = RequestFilterLayer::new(
@@ -324,6 +324,7 @@ impl Server {
             outbound: Outbound::start(&self.registry, nodes.shared()),
             backends: Backends::default(),
             outage: Outage::default(),
+            ingress_watches: ingress::Watches::serve(&self.registry),
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
             links: Arc::new(Semaphore::new(MAX_LINKS)),
             node_logs: Arc::new(Semaphore::new(MAX_NODE_LOG_READS)),
@@ -358,11 +359,15 @@ impl Server {
     }
 
     /// Task "monitor": runs until the guard is dropped, so it also answers while requests drain.
-    fn start_monitor(&self, nodes: &NodesService, auth: &Arc<Auth>) -> DropGuard {
+    /// Task "ingress checks" ends with it. If that one dies, its findings no longer change.
+    fn start_monitor(&self, nodes: &NodesService, auth: &Arc<Auth>, rest: &Rest) -> DropGuard {
         let observer = Arc::new(Observer::new(self.cluster(auth), nodes.shared()));
         let (monitor, stop) = (self.monitor(), CancellationToken::new());
         let rounds = Box::pin(async move { monitor.run(observer).await });
         tokio::spawn(stop.clone().run_until_cancelled_owned(rounds));
+        let (watches, agents) = (Arc::clone(&rest.ingress_watches), Agents(nodes.shared()));
+        let checks = ingress::run(self.monitor(), self.registry.clone(), watches, agents);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Box::pin(checks)));
         stop.drop_guard()
     }
 

@@ -34,7 +34,7 @@ use super::{image_store, log_archive, node_logs, restart, volume_backup};
 use crate::backups::VolumeBackups;
 use crate::faults::Faults;
 use crate::images::BlobStore;
-use crate::pods::plan::{newest, previous};
+use crate::pods::plan::{newest, previous, sandbox_ip};
 use crate::stats::{Endpoint, Stats};
 
 /// Maximum payload of one message.
@@ -246,8 +246,13 @@ async fn dispatch(
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
+        Some(Kind::PortCheck(options)) if runtime.runs_processes() => tokio::select! {
+            result = check_port(&records, options.port, sink) => result,
+            () = until_gone(input) => Ok(()),
+        },
         Some(
             Kind::NodeRead(_)
+            | Kind::PortCheck(_)
             | Kind::ImageStore(_)
             | Kind::VolumeBackup(_)
             | Kind::Fault(_)
@@ -430,6 +435,19 @@ async fn port_forward(
         result = upwards => result,
         () = sink.while_read(downwards) => Ok(()),
     }
+}
+
+/// Connects as an ingress controller does. A port-forward would use the pod's loopback address.
+async fn check_port(records: &[ContainerInfo], port: u32, sink: &Sink) -> Result<(), StreamError> {
+    let ip = sandbox_ip(records).ok_or_else(|| StreamError::failed("the pod has no IP"))?;
+    let port = u16::try_from(port).map_err(StreamError::failed)?;
+    let code = match quorate_host::Stream::connect(&ip.to_string(), port).await {
+        Ok(_) => 0,
+        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => 1,
+        Err(error) => return Err(StreamError::failed(error)),
+    };
+    sink.send(Out::Exit(v1::Exit { code })).await;
+    Ok(())
 }
 
 async fn logs(

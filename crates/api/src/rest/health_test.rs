@@ -32,6 +32,7 @@ async fn rest(store: SharedStore) -> Rest {
         nodes: nodes.shared(),
         backends: crate::rest::Backends::default(),
         outage: crate::rest::Outage::default(),
+        ingress_watches: Arc::default(),
         sessions: Arc::new(Semaphore::new(1)),
         links: Arc::new(Semaphore::new(1)),
         node_logs: Arc::new(Semaphore::new(1)),

@@ -90,6 +90,8 @@ pub(crate) struct Rest {
     pub backends: Backends,
     /// Decides whether clients should retry while there is no leader.
     pub outage: Outage,
+    /// The pods that watch Ingresses here.
+    pub ingress_watches: Arc<quorate_monitor::ingress::Watches>,
     /// Ends watches when the master shuts down.
     pub cancel: CancellationToken,
 }

@@ -17,6 +17,7 @@ pub async fn admit(
     let (subresource, connection) = match kind {
         Kind::Logs(_)
         | Kind::NodeRead(_)
+        | Kind::PortCheck(_)
         | Kind::ImageStore(_)
         | Kind::VolumeBackup(_)
         | Kind::Fault(_)

@@ -108,6 +108,7 @@ impl Shared {
             Kind::Attach(_) => ("create", "attach"),
             Kind::PortForward(_) => ("create", "portforward"),
             Kind::NodeRead(_)
+            | Kind::PortCheck(_)
             | Kind::ImageStore(_)
             | Kind::VolumeBackup(_)
             | Kind::Fault(_)

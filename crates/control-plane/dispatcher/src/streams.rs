@@ -343,7 +343,7 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
         Kind::Attach(options) => {
             options.container = default_or(pod, name, &options.container)?;
         }
-        Kind::PortForward(options) => {
+        Kind::PortForward(options) | Kind::PortCheck(options) => {
             if !(1..=65_535).contains(&options.port) {
                 return Err(bad_request(format!("{} is not a valid port", options.port)));
             }

@@ -8,7 +8,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::StreamExt as _;
-use quorate_objects::{FieldError, FieldSelector, Kind};
+use quorate_monitor::ingress;
+use quorate_objects::{FieldError, FieldSelector, Kind, kinds};
 use quorate_proto::failover::WATCH_POSITION;
 use quorate_registry::{
     Consistency, ConvertedSelector, EventKind, ObjectWatcher, Registry, RegistryError,
@@ -26,6 +27,7 @@ use crate::rest::response::render::{Renderer, frame};
 /// Without `timeoutSeconds`, a watch times out at a random point between one and two times this
 /// duration.
 const DEFAULT_WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 const NO_EVENT: Bytes = Bytes::from_static(b"\n");
 
 /// The state of a watch response stream.
@@ -46,6 +48,8 @@ struct Stream {
     until: Instant,
     cancel: CancellationToken,
     reconnect: Reconnect,
+    /// Shows the monitor that an ingress controller follows changes.
+    _ingress_watch: Option<ingress::Watch>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -111,6 +115,7 @@ impl Call {
             until: Instant::now() + lifetime,
             cancel: self.rest.cancel.clone(),
             reconnect,
+            _ingress_watch: self.ingress_watch(),
         };
         let start = state.watcher.position();
         let events = futures::stream::unfold(Some(state), |state| async move {
@@ -127,6 +132,11 @@ impl Call {
             response.headers_mut().insert(WATCH_POSITION, start);
         }
         Ok(response)
+    }
+
+    fn ingress_watch(&self) -> Option<ingress::Watch> {
+        let pod = self.user.extra.get(POD_UID)?.first()?;
+        (*self.kind == kinds::INGRESS).then(|| self.rest.ingress_watches.open(pod))
     }
 
     /// The position from which to resume a watch that failed over from another master. Waits for
