@@ -177,7 +177,7 @@ async fn handle(
     } else if let Some(Kind::LogArchive(query)) = &request.kind {
         log_archive::serve(sources.log_archive.as_ref(), query, &sink).await
     } else if let Some(Kind::Restart(options)) = &request.kind {
-        restart::serve(sources.restart, options.dry_run, &sink).await;
+        restart::serve(sources.restart, options, &sink).await;
         Ok(())
     } else if let Some(Kind::VolumeBackup(wanted)) = &request.kind {
         volume_backup::serve(sources.backups.as_ref(), wanted, &sink).await
