@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_test_programs::{Kubectl, traefik};
 use quorate_testkit::load::Load;
 use quorate_testkit::process::{has, run};
-use quorate_testkit::{TestCluster, http};
+use quorate_testkit::{TestCluster, http, wait_for};
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {
@@ -23,6 +23,7 @@ pub(super) fn cases() -> Vec<Case> {
         tls_uses_the_certificate_of_a_secret,
         an_ingress_gets_the_default_class_and_the_nodes_addresses,
         a_rollout_of_traefik_drops_no_request,
+        status_names_a_port_that_refuses_connections,
     ]
 }
 
@@ -44,6 +45,48 @@ pub(super) async fn traefik_follows_a_ca_rotation(cluster: &TestCluster) -> Resu
         expect(cluster, node, "https://later.test/", &["--insecure"], "pod=a").await?;
     }
     Ok(())
+}
+
+/// Traefik cannot list Ingresses when its watches end, and passes its probes all the same.
+pub(super) async fn status_names_a_controller_with_stale_routes(
+    cluster: &TestCluster,
+) -> Result<()> {
+    const CODE: &str = "IngressRoutesStale";
+    install(cluster).await?;
+    let is_named = async || {
+        let found = findings(cluster, CODE).await?;
+        ensure!(!found.is_empty(), "no finding");
+        Ok(found)
+    };
+    // Longer than a controller may be without a watch.
+    let healthy = wait_for("a false finding", Duration::from_secs(140), is_named).await;
+    ensure!(healthy.is_err(), "{healthy:?}");
+
+    cluster.ok(&["delete", "clusterrolebinding", "traefik"]).await?;
+    for master in ["m1", "m2", "m3"] {
+        cluster.kill(master).await?;
+        cluster.start_again(master)?;
+        cluster.wait_ready().await?;
+    }
+    let found = cluster.wait_within("the finding", Duration::from_secs(200), is_named).await?;
+    has(&found, &["its routes are stale", "quorate delete pod -n traefik traefik-"])?;
+    cluster.ok(&["addon", "install", "traefik"]).await?;
+    rollout(cluster, "restart").await?;
+    wait_no_finding(cluster, CODE).await
+}
+
+/// The lines of `status` with this code.
+async fn findings(cluster: &TestCluster, code: &str) -> Result<String> {
+    Ok(cluster.ok(&["status"]).await?.lines().filter(|line| line.contains(code)).collect())
+}
+
+async fn wait_no_finding(cluster: &TestCluster, code: &str) -> Result<()> {
+    let is_over = async || {
+        let found = findings(cluster, code).await?;
+        ensure!(found.is_empty(), "{found}");
+        Ok(())
+    };
+    cluster.wait("the finding ends", is_over).await
 }
 
 /// Serves its name at `/`, `/shop/cart` and `/shopping`.
@@ -205,4 +248,33 @@ async fn a_rollout_of_traefik_drops_no_request(cluster: &TestCluster) -> Result<
     let counts = load.stop().await;
     ensure!(counts.sent > 0 && counts.failed + counts.retried == 0, "{counts:?}: {messages:?}");
     Ok(())
+}
+
+async fn status_names_a_port_that_refuses_connections(cluster: &TestCluster) -> Result<()> {
+    const CODE: &str = "IngressPortClosed";
+    let mut server = shell("c", "httpd -p 127.0.0.1:8081 && exec httpd -f -p 8080");
+    server["readinessProbe"] = json!({"tcpSocket": {"port": 8080}, "periodSeconds": 1});
+    cluster.apply(&manifests::pod("ports", "ports", json!({"containers": [server]}))).await?;
+    let route = async |name: &str, port: u16| {
+        let ports = json!([{"port": 80, "targetPort": port}]);
+        let spec = json!({"selector": {"pod": "ports"}, "ports": ports});
+        cluster.apply(&manifests::service(name, spec)).await?;
+        let rules = [rule(&format!("{name}.test"), &[("/", name)])];
+        cluster.apply(&ingress(name, json!({"rules": rules}))).await
+    };
+    for (name, port) in [("open", 8080), ("loopback", 8081), ("closed", 8082)] {
+        route(name, port).await?;
+    }
+    let named = async || {
+        let found = findings(cluster, CODE).await?;
+        has(&found, &["loopback routes to port 8081", "closed routes to port 8082"])?;
+        Ok(found)
+    };
+    let found = cluster.wait_within("both findings", Duration::from_secs(120), named).await?;
+    has(&found, &["x-quorate.port", "0.0.0.0"])?;
+    ensure!(!found.contains("port 8080"), "{found}");
+    for name in ["loopback", "closed"] {
+        route(name, 8080).await?;
+    }
+    wait_no_finding(cluster, CODE).await
 }

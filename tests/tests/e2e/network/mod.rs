@@ -15,7 +15,7 @@ use crate::suite::{self, own_machines};
 use anyhow::Result;
 use quorate_testkit::Options;
 
-use self::ingress::traefik_follows_a_ca_rotation;
+use self::ingress::{status_names_a_controller_with_stale_routes, traefik_follows_a_ca_rotation};
 use crate::masters::in_cluster::pods_leave_a_frozen_master;
 
 #[test]
@@ -33,6 +33,15 @@ fn ingress() -> Result<()> {
             https::cases(),
             cases![pods_leave_a_frozen_master, traefik_follows_a_ca_rotation],
         ],
+    )
+}
+
+#[test]
+#[ignore = "takes minutes; run `make suite NAME=slow`"]
+fn stale_routes() -> Result<()> {
+    suite::run(
+        Options { masters: 3, nodes: 2, installed: true, ..Options::default() },
+        [cases![status_names_a_controller_with_stale_routes]],
     )
 }
 
