@@ -129,14 +129,24 @@ impl Rig {
         crate::nodes::has_taint(&node, "quorate.dev/reboot", "NoSchedule")
     }
 
-    /// Runs two replicas on n1, of which a budget can spare one.
-    async fn deploy_with_budget(&self) {
+    /// Asks to reboot n1 with two replicas, of which a budget can spare one. Returns the name of the
+    /// evicted one's replacement, which does not become ready.
+    async fn evict_for_budget(&self) -> String {
         self.cluster.create(deployment("web", 2, "a")).await;
         let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}});
         self.cluster.add(&kinds::POD_DISRUPTION_BUDGET, "web", json!({"spec": spec})).await;
         let allows_one =
             |c: &Cluster| c.status(&kinds::POD_DISRUPTION_BUDGET, "web")["disruptionsAllowed"] == 1;
         self.cluster.until("the budget allows one disruption", allows_one).await;
+        self.add_node("n2").await;
+        self.cluster.until("n2 is ready", |c| c.all_nodes_are("True")).await;
+        self.cluster.broken.lock().insert("a".to_owned());
+        self.request(only("n1")).await;
+        let moved = || self.cluster.registry.cache().pods_on("n2");
+        self.cluster.until("a pod moves", |_| !moved().is_empty()).await;
+        self.waits_because("default/web cannot spare").await;
+        assert!(self.rebooted().is_empty() && self.is_tainted("n1"));
+        moved()[0].name().to_owned()
     }
 }
 
@@ -223,12 +233,9 @@ async fn a_machine_without_an_agent_is_named_and_waited_for() {
 async fn pods_beyond_a_budget_move_first() {
     let rig = Rig::new(1, World::default()).await;
     let _leader = rig.lead();
-    rig.deploy_with_budget().await;
-    rig.request(only("n1")).await;
-    rig.cluster.until("a pod is evicted", |c| c.ready() == 1).await;
-    rig.waits_because("default/web cannot spare").await;
-    assert!(rig.rebooted().is_empty() && rig.is_tainted("n1"));
-    rig.add_node("n2").await;
+    let replacement = rig.evict_for_budget().await;
+    rig.cluster.broken.lock().clear();
+    rig.cluster.force_delete(&kinds::POD, &replacement).await;
     rig.is_done_with("n1").await;
     assert_eq!(rig.cluster.registry.cache().pods_on("n2").len(), 1);
     assert!(!rig.is_tainted("n1"));
@@ -238,11 +245,11 @@ async fn pods_beyond_a_budget_move_first() {
 async fn a_budget_that_never_allows_it_leaves_no_taint() {
     let rig = Rig::new(1, World::default()).await;
     let _leader = rig.lead();
-    rig.deploy_with_budget().await;
-    rig.request(only("n1")).await;
+    rig.evict_for_budget().await;
     let error = rig.ends(Phase::Failed).await.error.unwrap();
     assert!(error.contains("default/web cannot spare"), "{error}");
     assert!(rig.rebooted().is_empty() && !rig.is_tainted("n1"));
+    assert_eq!(rig.cluster.ready(), 1);
 }
 
 #[tokio::test]
