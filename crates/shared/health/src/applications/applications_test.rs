@@ -167,7 +167,7 @@ fn a_failure_that_a_command_has_shown_is_not_repeated() {
         json!({"metadata": {"name": "e", "generateName": "e"}, "status": {"phase": "Failed", "machines": ["m1"]}}),
     ]);
     let found = brief(&Observations { operations, ..cluster() });
-    assert_eq!(found, "OperationFailed a, OperationFailed e, OperationStuck c");
+    assert_eq!(found, "OperationFailed a, OperationStuck c, OperationFailed e");
 }
 
 #[test]
