@@ -25,6 +25,8 @@ const ROOT_CA_FIELD: &str = "ca.crt";
 /// Name of the API's Service in [`NAMESPACE`].
 const SERVICE: &str = "kubernetes";
 const NAMESPACE: &str = "default";
+/// The Service's labels in Kubernetes, by which monitoring charts select it.
+const LABELS: [(&str, &str); 2] = [("component", "apiserver"), ("provider", "kubernetes")];
 /// Name and number of the Service's port.
 pub(crate) const PORT: (&str, i32) = ("https", 443);
 /// How often the list of masters is polled: it rarely changes, and no watch event reports it.
@@ -105,7 +107,7 @@ impl ApiService {
         let (name, port) = PORT;
         let network = self.context.registry().service_cidr().await?;
         let service = Service {
-            metadata: meta(NAMESPACE, SERVICE),
+            metadata: labelled(meta(NAMESPACE, SERVICE)),
             spec: Some(ServiceSpec {
                 // The first address of the service CIDR is reserved for this Service.
                 cluster_ip: network.nth(1).map(|address| address.to_string()),
@@ -121,6 +123,28 @@ impl ApiService {
         };
         created(self.context.create(&service).await)
     }
+
+    /// Adds the labels that the Service lacks. A webhook may refuse that, and the backoff after an
+    /// error would delay the Endpoints, so a failure only waits for the next poll.
+    async fn restore_labels(&self) {
+        let Some(old) = self.context.get::<Service>(NAMESPACE, SERVICE) else { return };
+        let metadata = labelled(old.metadata.clone());
+        if metadata == old.metadata {
+            return;
+        }
+        let service = Service { metadata, ..Service::clone(&old) };
+        if let Err(error) = self.context.update(&service).await {
+            tracing::warn!(%error, "failed to label the kubernetes Service");
+        }
+    }
+}
+
+fn labelled(mut metadata: ObjectMeta) -> ObjectMeta {
+    let labels = metadata.labels.get_or_insert_default();
+    for (key, value) in LABELS {
+        labels.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    }
+    metadata
 }
 
 #[async_trait]
@@ -143,6 +167,7 @@ impl Controller for ApiService {
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
         self.service().await?;
         set_endpoints(&self.context, NAMESPACE, SERVICE, &(self.access.urls)()).await?;
+        self.restore_labels().await;
         Ok(Requeue::After(MASTER_POLL_INTERVAL))
     }
 }

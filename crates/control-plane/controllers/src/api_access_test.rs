@@ -53,6 +53,22 @@ async fn publishes_root_ca_and_kubernetes_service() {
     leader.stop().await.unwrap();
 }
 
+#[tokio::test]
+async fn kubernetes_service_has_the_labels_that_monitors_select() {
+    let (cluster, leader) = start().await;
+    let labels = |c: &Cluster| {
+        c.get(&kinds::SERVICE, "kubernetes").unwrap_or_default()["metadata"]["labels"].take()
+    };
+    let mut expected = json!({"component": "apiserver", "provider": "kubernetes"});
+    cluster.until("the labels", |c| labels(c) == expected).await;
+    // Earlier releases set none, and users may have added their own.
+    let replace = |service: &mut Value| service["metadata"]["labels"] = json!({"team": "ops"});
+    cluster.change(&kinds::SERVICE, "kubernetes", replace).await;
+    expected["team"] = json!("ops");
+    cluster.until("they are added", |c| labels(c) == expected).await;
+    leader.stop().await.unwrap();
+}
+
 /// The sorted `IP:PORT` pairs of subsets or slices. `ip` points into each item of their `list`.
 fn targets(groups: &[Value], list: &str, ip: &str) -> Vec<String> {
     let mut all = Vec::new();
