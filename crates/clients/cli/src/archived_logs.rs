@@ -86,7 +86,40 @@ impl ArchivedLogs {
         client: &Client,
         prefix: impl Fn(usize, &ArchivedLog) -> String,
     ) -> Result<()> {
-        let mut result = Ok(());
+        let is_whole = self.print_each(client, prefix, "error").await?;
+        self.report_gaps().and(if is_whole { Ok(()) } else { Err(CliError::Reported) })
+    }
+
+    /// Like [`Self::print`], as an addition to other logs: it only warns of what is missing.
+    pub async fn supplement(
+        &self,
+        client: &Client,
+        prefix: impl Fn(usize, &ArchivedLog) -> String,
+    ) -> Result<()> {
+        self.print_each(client, prefix, "warning").await?;
+        for gap in self.gaps() {
+            eprintln!("warning: replaced pods may be missing: {gap}");
+        }
+        Ok(())
+    }
+
+    /// Without their content, oldest first.
+    pub fn logs(&self) -> impl Iterator<Item = &ArchivedLog> {
+        self.logs.iter().map(|(_, log)| log)
+    }
+
+    pub fn retain(&mut self, mut keep: impl FnMut(&ArchivedLog) -> bool) {
+        self.logs.retain(|(_, log)| keep(log));
+    }
+
+    /// Returns whether all logs were complete.
+    async fn print_each(
+        &self,
+        client: &Client,
+        prefix: impl Fn(usize, &ArchivedLog) -> String,
+        level: &str,
+    ) -> Result<bool> {
+        let mut is_whole = true;
         for (index, (node, log)) in self.logs.iter().enumerate() {
             let name = format!("pod/{}/{}", log.pod, log.container);
             let note = if log.truncated { "; earlier lines were not kept" } else { "" };
@@ -94,11 +127,14 @@ impl ArchivedLogs {
             let read = Box::pin(self.read(client, node, log)).await?;
             print::bytes(&self.render(&read.content, &prefix(index, log)))?;
             if !read.error.is_empty() {
-                eprintln!("error: the log of {name} is incomplete: {}", escape::line(&read.error));
-                result = Err(CliError::Reported);
+                eprintln!(
+                    "{level}: the log of {name} is incomplete: {}",
+                    escape::line(&read.error)
+                );
+                is_whole = false;
             }
         }
-        self.report_gaps().and(result)
+        Ok(is_whole)
     }
 
     /// The log with its content, or with the reason why it has none.
@@ -143,14 +179,20 @@ impl ArchivedLogs {
         if self.logs.is_empty() {
             eprintln!("No archived logs found in {} namespace{}.", self.namespace, self.selection);
         }
-        if self.omitted > 0 {
-            eprintln!("error: {} older logs are not shown; select fewer pods", self.omitted);
+        let gaps = self.gaps();
+        for gap in &gaps {
+            eprintln!("error: {gap}");
         }
-        for (reason, nodes) in &self.failures {
-            let nodes = nodes.join(", ");
-            eprintln!("error: failed to search the logs on {nodes}: {}", escape::line(reason));
-        }
-        if self.omitted == 0 && self.failures.is_empty() { Ok(()) } else { Err(CliError::Reported) }
+        if gaps.is_empty() { Ok(()) } else { Err(CliError::Reported) }
+    }
+
+    fn gaps(&self) -> Vec<String> {
+        let omitted = (self.omitted > 0)
+            .then(|| format!("{} older logs are not shown; select fewer pods", self.omitted));
+        let failures = self.failures.iter().map(|(reason, nodes)| {
+            format!("failed to search the logs on {}: {}", nodes.join(", "), escape::line(reason))
+        });
+        omitted.into_iter().chain(failures).collect()
     }
 }
 

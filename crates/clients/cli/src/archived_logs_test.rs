@@ -20,6 +20,7 @@ fn a_node_that_was_not_searched_fails_the_command() {
     assert!(found.report_gaps().is_ok());
     found.add(ArchivedLogsResponse { node: "n1".into(), logs: Vec::new(), error: "down".into() });
     assert!(found.report_gaps().is_err());
+    assert_eq!(found.gaps(), ["failed to search the logs on n1: down"]);
 }
 
 #[test]

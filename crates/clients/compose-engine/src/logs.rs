@@ -1,7 +1,7 @@
 //! The `compose logs` command: prints the logs of a project's pods, each line with its source.
 //! When following, it picks up new pods, and resumes after restarts and master failures.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
@@ -41,16 +41,17 @@ pub struct Logs {
     /// Stream new log lines, also of pods that start later
     #[arg(long, short)]
     follow: bool,
-    /// Print the logs of removed containers instead, such as those that `up` has replaced
+    /// Print only the logs of removed containers, such as those that `up` has replaced
     #[arg(long, conflicts_with = "follow")]
     archived: bool,
-    /// Number of most recent lines to print of each pod, or "all"
+    /// Number of most recent lines to print of each container, or "all"
     #[arg(long, default_value = "all", value_name = "LINES", value_parser = parse_tail)]
     tail: i64,
     /// Prefix each line with its timestamp
     #[arg(long, short)]
     timestamps: bool,
-    /// Print only lines newer than a duration such as 5m, or an RFC 3339 time
+    /// Print only lines newer than a duration such as 5m, or an RFC 3339 time, also those of
+    /// replaced pods and restarted containers
     #[arg(long, value_name = "WHEN", value_parser = parse_since)]
     since: Option<Since>,
     /// Do not colour the prefixes
@@ -81,64 +82,159 @@ fn parse_since(text: &str) -> Result<Since, &'static str> {
         .map_err(|_| "expected a duration such as 5m, or a time such as 2026-01-31T12:00:00Z")
 }
 
+/// What has been printed before following begins.
+#[derive(Default)]
+struct Printed {
+    /// The IDs of the containers that came from the archive.
+    archived: HashSet<String>,
+    /// By the pod's UID.
+    pods: HashMap<String, Lines>,
+    is_incomplete: bool,
+}
+
+impl Printed {
+    /// Whether the pod's newest container has a log that was not printed from the archive.
+    fn needs(&self, pod: &Object) -> bool {
+        let id = json::text(&pod.value, "/status/containerStatuses/0/containerID");
+        has_log(pod) && !self.archived.contains(id.rsplit('/').next().unwrap_or_default())
+    }
+}
+
 impl Logs {
     pub async fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
         let deployed = Deployed::new(context, &args.name()?)?;
         if self.archived {
-            return Box::pin(self.print_archived(&deployed)).await;
+            let found = Box::pin(self.search(&deployed, None)).await?;
+            return found.print(&deployed.client, self.archive_prefix(0)).await;
         }
+        // Before the search, so that a container that is removed between the two is found twice, rather
+        // than not at all.
         let objects = deployed.list(&["Deployment", "DaemonSet", "Job", "Pod"]).await?;
+        let removed = Box::pin(self.removed(&deployed, None)).await;
+        let mut services = self.services.clone();
+        services.retain(|name| removed.logs().all(|log| log.container != service_label(name)));
+        check_services(&objects, &services)?;
+        let mut pods = pods_of(&objects, &self.services);
+        let names = removed.logs().map(|log| replica_name(&log.container, &log.pod));
+        let names = names.chain(pods.iter().map(|pod| source(pod)));
+        let width = names.map(|name| name.len()).max().unwrap_or_default();
+        Box::pin(removed.supplement(&deployed.client, self.archive_prefix(width))).await?;
         if !objects.iter().any(is_workload) {
             deployed.report_absence().await;
             return Ok(());
         }
-        check_services(&objects, &self.services)?;
-        let pods = pods_of(&objects, &self.services);
-        let width = pods.iter().map(|pod| source(pod).len()).max().unwrap_or_default();
-        if self.follow {
-            return self.follow_all(&deployed, &pods, width).await;
+        let archived = removed.logs().map(|log| log.id.clone()).collect();
+        let mut printed = Printed { archived, ..Printed::default() };
+        if self.since.is_some() {
+            pods.sort_by(|a, b| created(a).cmp(created(b)));
         }
-        let mut result = Ok(());
-        for (index, pod) in pods.into_iter().filter(|pod| has_log(pod)).enumerate() {
+        if self.since.is_some() || !self.follow {
+            Box::pin(self.print_pods(&deployed, &pods, width, &mut printed)).await?;
+        }
+        if self.follow {
+            return Box::pin(self.follow_all(&deployed, &pods, width, printed)).await;
+        }
+        if printed.is_incomplete { Err(CliError::Reported) } else { Ok(()) }
+    }
+
+    /// Prints what the pods have logged until now.
+    async fn print_pods(
+        &self,
+        deployed: &Deployed,
+        pods: &[&Object],
+        width: usize,
+        printed: &mut Printed,
+    ) -> Result<()> {
+        for (index, &pod) in pods.iter().filter(|pod| has_log(pod)).enumerate() {
+            if !printed.needs(pod) {
+                continue;
+            }
             let mut lines = self.lines(pod, index, width);
-            match copy(&deployed, pod, self.options(), &mut lines).await {
+            match Box::pin(self.print_pod(deployed, pod, &mut lines)).await {
+                Ok(()) => {}
                 Err(CliError::BrokenPipe) => return Err(CliError::BrokenPipe),
-                Err(error) if !error.is_not_found() => {
-                    eprintln!("error: failed to read the log of {}: {}", pod.name, error.message());
-                    result = Err(CliError::Reported);
+                Err(error) => {
+                    // It may have been removed since the search.
+                    let mut late = Box::pin(self.removed(deployed, Some(pod))).await;
+                    late.retain(|log| {
+                        lines.newest.is_none() && printed.archived.insert(log.id.clone())
+                    });
+                    Box::pin(late.supplement(&deployed.client, self.archive_prefix(width))).await?;
+                    if printed.needs(pod) && !error.is_not_found() {
+                        let why = error.message();
+                        eprintln!("error: failed to read the log of {}: {why}", pod.name);
+                        printed.is_incomplete = true;
+                    }
                 }
-                _ => {}
+            }
+            printed.pods.insert(pod.uid.clone(), lines);
+        }
+        Ok(())
+    }
+
+    async fn print_pod(&self, deployed: &Deployed, pod: &Object, lines: &mut Lines) -> Result<()> {
+        let options = LogOptions { follow: false, ..self.options() };
+        // The container before the last restart is still on its node, and so not in the archive.
+        let restarts = pod.value["status"]["containerStatuses"][0]["restartCount"].as_i64();
+        if self.since.is_some() && restarts > Some(0) {
+            let previous = LogOptions { previous: true, ..options.clone() };
+            match copy(deployed, pod, previous, lines).await {
+                // It has been removed after all.
+                Err(error) if error.is("BadRequest") => {}
+                copied => copied?,
             }
         }
-        result
+        copy(deployed, pod, options, lines).await
+    }
+
+    /// The removed containers that `--since` includes: all, or those of one pod.
+    async fn removed(&self, deployed: &Deployed, pod: Option<&Object>) -> ArchivedLogs {
+        if self.since.is_none() || self.tail == 0 {
+            return ArchivedLogs::default();
+        }
+        self.search(deployed, pod).await.unwrap_or_else(|error| {
+            if !error.is_not_found() {
+                eprintln!("warning: replaced pods are left out: {}", error.message());
+            }
+            ArchivedLogs::default()
+        })
     }
 
     /// The services need not exist any more.
-    async fn print_archived(&self, deployed: &Deployed) -> Result<()> {
+    async fn search(&self, deployed: &Deployed, pod: Option<&Object>) -> Result<ArchivedLogs> {
         let names: Vec<String> = self.services.iter().map(|name| service_label(name)).collect();
         let among =
             if names.is_empty() { String::new() } else { format!(" in ({})", names.join(",")) };
+        let of_pod = |field| pod.map_or("", |pod| json::text(&pod.value, field)).to_owned();
         let request = ArchivedLogsRequest {
             namespace: deployed.namespace.clone(),
             label_selector: format!("{PROJECT_LABEL}={},{SERVICE_LABEL}{among}", deployed.project),
+            pod: of_pod("/metadata/name"),
+            node: of_pod("/spec/nodeName"),
             ..Default::default()
         };
         let options = LogOptions { timestamps: self.timestamps, ..self.options() };
-        let found = ArchivedLogs::find(&deployed.client, request, options).await?;
-        let prefix = |index: usize, log: &ArchivedLog| {
-            self.prefix(&replica_name(&log.container, &log.pod), index, 0)
-        };
-        found.print(&deployed.client, prefix).await
+        ArchivedLogs::find(&deployed.client, request, options).await
+    }
+
+    fn archive_prefix(&self, width: usize) -> impl Fn(usize, &ArchivedLog) -> String {
+        move |index, log| self.prefix(&replica_name(&log.container, &log.pod), index, width)
     }
 
     /// Runs until it is interrupted, or the project has no workloads left.
-    async fn follow_all(&self, deployed: &Deployed, first: &[&Object], width: usize) -> Result<()> {
+    async fn follow_all(
+        &self,
+        deployed: &Deployed,
+        first: &[&Object],
+        width: usize,
+        mut printed: Printed,
+    ) -> Result<()> {
         let mut followed = HashSet::new();
         let mut streams = FuturesUnordered::new();
         let mut objects: Vec<Object> = first.iter().map(|pod| (*pod).clone()).collect();
         loop {
             for pod in pods_of(&objects, &self.services) {
-                if !has_log(pod) || !followed.insert(pod.uid.clone()) {
+                if !printed.needs(pod) || !followed.insert(pod.uid.clone()) {
                     continue;
                 }
                 if streams.len() >= MAX_FOLLOWED {
@@ -151,7 +247,9 @@ impl Logs {
                     // All that a new pod has written is new.
                     options.tail_lines = -1;
                 }
-                let lines = self.lines(pod, followed.len() - 1, width);
+                let begun = printed.pods.remove(&pod.uid);
+                let mut lines = begun.unwrap_or_else(|| self.lines(pod, followed.len() - 1, width));
+                resume(&mut lines, &mut options);
                 streams.push(Box::pin(follow(deployed, pod.clone(), options, lines)));
             }
             let mut relist = Box::pin(async {
@@ -215,6 +313,10 @@ fn replica_name(service: &str, pod: &str) -> String {
     format!("{service}-{}", pod.rsplit('-').next().unwrap_or_default())
 }
 
+fn created(pod: &Object) -> &str {
+    json::text(&pod.value, "/metadata/creationTimestamp")
+}
+
 fn has_log(pod: &Object) -> bool {
     let status = &pod.value["status"]["containerStatuses"][0];
     ["/state/running", "/state/terminated", "/lastState/terminated"]
@@ -250,10 +352,15 @@ async fn follow(
         let Some(current) = deployed.refresh(&pod).await? else { return Ok(()) };
         // One more pass reads what a container has written since the stream broke.
         ended = has_ended(&current);
-        if let Some(time) = lines.resume() {
-            (options.since_time, options.since_seconds) = (time.to_string(), 0);
-            options.tail_lines = -1;
-        }
+        resume(&mut lines, &mut options);
+    }
+}
+
+/// Makes the next stream continue after what has been printed.
+fn resume(lines: &mut Lines, options: &mut LogOptions) {
+    if let Some(time) = lines.resume() {
+        (options.since_time, options.since_seconds) = (time.to_string(), 0);
+        options.tail_lines = -1;
     }
 }
 

@@ -35,3 +35,15 @@ fn an_endless_line_is_not_buffered() {
     assert!(lines.push(&vec![b'x'; MAX_LINE_BYTES]).len() > MAX_LINE_BYTES);
     assert!(lines.partial.is_empty());
 }
+
+#[test]
+fn a_container_from_the_archive_is_not_read_from_its_pod_too() {
+    let pod = |id: &str| {
+        let status = serde_json::json!({"containerID": id, "state": {"terminated": {}}});
+        let body = serde_json::json!({"status": {"containerStatuses": [status]}});
+        crate::testing::of_web("Pod", "web-a", None, body)
+    };
+    let printed = Printed { archived: ["a1".to_owned()].into(), ..Printed::default() };
+    assert!(!printed.needs(&pod("docker://a1")));
+    assert!(printed.needs(&pod("docker://b2")));
+}
