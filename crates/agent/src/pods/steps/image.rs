@@ -98,7 +98,7 @@ async fn pull(
         let remedy = if lacks_login(context, pod) {
             "this node has rebooted, and waits for a master to send it again"
         } else {
-            "create it with `kubectl create secret docker-registry`"
+            "create it with `quorate create secret docker-registry`"
         };
         let message = format!("{}; {remedy}", secrets.problems.join("; "));
         events.warning(part, "FailedToRetrieveImagePullSecret", message);
