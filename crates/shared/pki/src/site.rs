@@ -83,6 +83,11 @@ pub fn site_request(key_pem: &str, hosts: Vec<String>) -> Result<Vec<u8>, Certif
 /// What is wrong, without any of the key's text.
 pub fn check_site_key(chain: &[u8], key: &[u8]) -> Result<(), &'static str> {
     const NO_CERTIFICATE: &str = "failed to find a certificate in PEM format";
+    // rustls reads such lines, but servers that are written in Go do not.
+    let has_bare_cr = |pem: &[u8]| pem.windows(2).any(|pair| pair[0] == b'\r' && pair[1] != b'\n');
+    if has_bare_cr(chain) || has_bare_cr(key) {
+        return Err("stray carriage return; end lines with LF or CRLF");
+    }
     let der = CertificateDer::from_pem_slice(chain).map_err(|_| NO_CERTIFICATE)?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).map_err(|_| NO_CERTIFICATE)?;
     let key = PrivateKeyDer::from_pem_slice(key)

@@ -33,6 +33,7 @@ for curve in 256 521; do
 done
 openssl ec -in p256.key -out sec1.key
 openssl pkey -in rsa.key -aes128 -passout pass:secret -out locked.key
+tr '\n' '\r' <rsa.crt >cr.crt
 cat rsa.key rsa.crt p256.crt >all.pem"#;
 
 async fn files() -> Result<TempDir> {
@@ -95,6 +96,7 @@ async fn secrets_that_kubectl_refuses_are_refused(cluster: &TestCluster) -> Resu
         ("generic s --from-env-file @b.env --from-literal a=b", "cannot be used with"),
         ("tls s --cert @rsa.crt", "--key"),
         ("tls s --cert @rsa.key --key @rsa.crt", "failed to find a certificate"),
+        ("tls s --cert @cr.crt --key @rsa.key", "carriage return"),
         ("tls s --cert @rsa.crt --key @locked.key", "passphrase"),
         ("tls s --cert @p256.crt --key @other256.key", "does not match"),
         ("tls s --cert @p521.crt --key @other521.key", "does not match"),

@@ -81,11 +81,15 @@ impl Data {
         let bytes = read_file(path)?;
         let text = quorate_yaml::decode(&bytes)
             .map_err(|error| CliError::local(format!("{}: {error}", path.display())))?;
+        let before = self.entries.len();
         for (number, line) in (1_usize..).zip(text.lines()) {
             let origin = format!("{}: line {number}", path.display());
             let line = line.strip_suffix('\r').unwrap_or(line).trim_start();
             self.add_env_line(line, &origin)
                 .map_err(|error| CliError::local(format!("{origin}: {}", error.message())))?;
+        }
+        if self.entries.len() == before {
+            self.warnings.push(format!("{} has no keys", path.display()));
         }
         Ok(())
     }
@@ -106,8 +110,8 @@ impl Data {
         }
         let value = match value {
             Some(value) => {
-                if value.starts_with(['"', '\'']) {
-                    self.warnings.push(format!("{origin}: the quotes are part of the value"));
+                if let Some(part) = surprising_part(value) {
+                    self.warnings.push(format!("{origin}: the value includes {part}"));
                 }
                 value.into()
             }
@@ -122,6 +126,17 @@ impl Data {
             }
         };
         self.add(key, value)
+    }
+}
+
+/// What a shell and Compose would not take as a part of the value.
+fn surprising_part(value: &str) -> Option<&'static str> {
+    if value.starts_with(['"', '\'']) {
+        Some("its quotes")
+    } else if value.contains(" #") {
+        Some("the `#` and what follows it")
+    } else {
+        (value.trim() != value).then_some("leading or trailing whitespace")
     }
 }
 

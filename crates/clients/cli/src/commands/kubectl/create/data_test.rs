@@ -28,11 +28,12 @@ fn a_bad_line_is_named_but_not_quoted() {
 }
 
 #[test]
-fn quotes_and_unset_variables_get_a_warning() {
-    let data = env_file(b"A='1'\nQUORATE_TEST_UNSET\n").unwrap();
+fn likely_mistakes_get_a_warning() {
+    let data = env_file(b"A='1'\nQUORATE_TEST_UNSET\nB=1 # note\nC=1 \nD=a#b c\n").unwrap();
     assert_eq!(data.entries["A"], b"'1'");
     assert!(data.entries["QUORATE_TEST_UNSET"].is_empty());
-    assert_eq!(data.warnings.len(), 2);
+    assert_eq!(data.warnings.len(), 4);
+    assert_eq!(env_file(b"# nothing\n").unwrap().warnings.len(), 1);
 }
 
 #[test]
