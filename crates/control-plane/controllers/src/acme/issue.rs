@@ -29,8 +29,6 @@ const MAX_POLL_DELAY: Duration = Duration::from_secs(5 * 60);
 const REPORT_AFTER: Duration = Duration::from_secs(60);
 /// After this long, the CA may try a controller that the leader cannot connect to, as behind NAT.
 const UNREACHABLE_GRACE: Duration = Duration::from_secs(10 * 60);
-/// An order that is not complete after this long has failed.
-const ORDER_TIMEOUT_SECONDS: i64 = 30 * 60;
 
 /// A namespace's ledger and the record that stores it.
 pub(super) struct StoredLedger {
@@ -105,15 +103,18 @@ impl Issuance<'_> {
         let result = match next {
             Next::Wait { .. } => return Ok(None),
             Next::Order { is_retry } => Box::pin(self.place(is_retry)).await.map(|()| None),
-            Next::Resume { url, key, began } => match Box::pin(self.resume(url, &key)).await {
-                Ok(None) if now() - began > ORDER_TIMEOUT_SECONDS => {
-                    Err(Failure::Final("the CA did not complete the order in time".to_owned()))
+            Next::Resume { url, key, began } => {
+                let age = now() - began;
+                match Box::pin(self.resume(url, &key, age)).await {
+                    Ok(None) if age > order::TIMEOUT_SECONDS => {
+                        Err(Failure::Final("the CA did not complete the order in time".to_owned()))
+                    }
+                    Err(Failure::Transient(error)) if age > order::TIMEOUT_SECONDS => {
+                        Err(Failure::Final(error))
+                    }
+                    result => result,
                 }
-                Err(Failure::Transient(error)) if now() - began > ORDER_TIMEOUT_SECONDS => {
-                    Err(Failure::Final(error))
-                }
-                result => result,
-            },
+            }
         };
         let interval = (self.progress.since.elapsed() / 4).clamp(MIN_INTERVAL, MAX_INTERVAL);
         let delay = Duration::from_secs(self.ca.retry_after().unwrap_or(0).unsigned_abs());
@@ -126,6 +127,7 @@ impl Issuance<'_> {
                 self.fail(error).await?;
             }
             Err(Failure::Refused(error, hosts)) => {
+                self.hold();
                 self.stored.ledger.suspects.record(self.hosts, &hosts, now());
                 self.fail(error).await?;
             }
@@ -182,16 +184,22 @@ impl Issuance<'_> {
         self.validate(&mut order).await
     }
 
-    async fn resume(&mut self, url: String, key: &str) -> Result<Option<SiteCertificate>, Failure> {
+    async fn resume(
+        &mut self,
+        url: String,
+        key: &str,
+        age: i64,
+    ) -> Result<Option<SiteCertificate>, Failure> {
         let account = account::open(self.context, self.settings, &self.ca).await?;
         let mut order = account.order(url).await?;
         let status = order.state().status;
         match status {
-            OrderStatus::Pending if !self.progress.validating => {
+            OrderStatus::Pending if !self.progress.validating && age <= order::TIMEOUT_SECONDS => {
                 self.check_route().await?;
                 self.validate(&mut order).await?;
             }
-            OrderStatus::Pending | OrderStatus::Processing => {}
+            OrderStatus::Pending => order::watch(&mut order, age).await?,
+            OrderStatus::Processing => {}
             OrderStatus::Ready => order::finalize(&mut order, key, self.hosts).await?,
             OrderStatus::Valid => {
                 if let Some(chain) = order.certificate().await? {

@@ -1,6 +1,6 @@
 //! The steps of an ACME order (RFC 8555), and the classification of their errors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
@@ -10,6 +10,13 @@ use instant_acme::{
 use crate::framework::ControllerError;
 
 const MAX_MESSAGE_CHARS: usize = 400;
+/// An order that is not complete after this long has failed.
+pub(super) const TIMEOUT_SECONDS: i64 = 30 * 60;
+/// How long the CA may retry a failed challenge while the order's other hosts wait.
+const RETRY_GRACE_SECONDS: i64 = 2 * 60;
+
+/// Why the CA has not validated each of these hosts.
+type Reasons = BTreeMap<String, String>;
 
 /// Why a step failed.
 #[derive(Debug)]
@@ -76,7 +83,10 @@ fn one_line(text: &str) -> String {
 
 /// The failure of the hosts that a refusal names, if it names any. Some CAs do so only in its text.
 fn blame(error: &Error, hosts: &BTreeSet<String>) -> Option<Failure> {
-    // A rate limit (429) names a domain, which may also be a host that works.
+    // A rate limit names a domain, which may also be a host that works.
+    if is_problem(error, "rateLimited") {
+        return None;
+    }
     let Error::Api(problem @ Problem { status: Some(400 | 403), .. }) = error else { return None };
     let text = problem.to_string();
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c));
@@ -96,27 +106,81 @@ pub(super) async fn place(
     if let Some(id) = replaces {
         request = request.replaces(id);
     }
-    let placed = account.new_order(&request).await;
-    placed.map_err(|error| blame(&error, hosts).unwrap_or_else(|| Failure::Final(describe(&error))))
+    let error = match account.new_order(&request).await {
+        Ok(order) => return Ok(order),
+        Err(error) => error,
+    };
+    let mut failure = blame(&error, hosts);
+    if failure.is_none() && is_problem(&error, "rejectedIdentifier") {
+        let rejected = Box::pin(find_rejected(account, hosts)).await;
+        let message = |host: &String| format!("for {host}, {}", describe(&error));
+        failure = rejected.first().map(message).map(|it| Failure::Refused(it, rejected));
+    }
+    Err(failure.unwrap_or_else(|| Failure::Final(describe(&error))))
 }
 
-/// Asks the CA to validate the hosts that it has not validated yet.
+/// step-ca does not say which host its policy forbids. An order for each one alone does, and expires.
+async fn find_rejected(account: &Account, hosts: &BTreeSet<String>) -> BTreeSet<String> {
+    if hosts.len() == 1 {
+        return hosts.clone();
+    }
+    let mut rejected = BTreeSet::new();
+    for host in hosts {
+        let identifiers = [Identifier::Dns(host.clone())];
+        match account.new_order(&NewOrder::new(&identifiers)).await {
+            Ok(_) => {}
+            Err(error) if is_problem(&error, "rejectedIdentifier") => {
+                rejected.insert(host.clone());
+            }
+            Err(_) => break,
+        }
+    }
+    rejected
+}
+
+/// Asks the CA to validate the hosts that it has not validated yet. step-ca does so within the
+/// request, and leaves the order pending if a host fails.
 pub(super) async fn validate(order: &mut Order) -> Result<(), Failure> {
-    let mut authorizations = order.authorizations();
+    let (mut authorizations, mut reasons) = (order.authorizations(), Reasons::new());
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
         if authorization.status != AuthorizationStatus::Pending {
             continue;
         }
+        let host = authorization.identifier().to_string();
         let Some(mut challenge) = authorization.challenge(ChallengeType::Http01) else {
-            return Err(Failure::Final("the CA offers no HTTP-01 challenge".to_owned()));
+            reasons.insert(host, "it offers no HTTP-01 challenge".to_owned());
+            continue;
         };
-        if challenge.status == ChallengeStatus::Pending {
-            // The CA refuses if an earlier leader's request has just ended. The order's status decides.
-            challenge.set_ready().await.map_err(|error| Failure::Transient(describe(&error)))?;
+        let earlier = challenge.error.as_ref().map(detail);
+        if challenge.status == ChallengeStatus::Invalid {
+            reasons.insert(host, earlier.unwrap_or_else(|| "it gives no reason".to_owned()));
+        } else if challenge.status == ChallengeStatus::Pending {
+            match (challenge.set_ready().await, earlier) {
+                (Ok(()), _) => {}
+                // The challenge's own error, since that of a request always has a status.
+                (Err(Error::Api(problem @ Problem { status: None, .. })), _) => {
+                    reasons.insert(host, detail(&problem));
+                }
+                // The CA waits longer for a host behind a firewall than we wait for the CA.
+                (Err(_), Some(earlier)) => {
+                    reasons.insert(host, earlier);
+                    break;
+                }
+                // The CA refuses if an earlier leader's request has just ended. The order's status decides.
+                (Err(error), None) => return Err(Failure::Transient(describe(&error))),
+            }
         }
     }
-    Ok(())
+    refusal(reasons).map_or(Ok(()), Err)
+}
+
+/// Ends an order that is still pending `age` seconds after it was placed, if some hosts hold it up.
+pub(super) async fn watch(order: &mut Order, age: i64) -> Result<(), Failure> {
+    if age <= RETRY_GRACE_SECONDS {
+        return Ok(());
+    }
+    refusal(failed_hosts(order, age > TIMEOUT_SECONDS).await).map_or(Ok(()), Err)
 }
 
 pub(super) async fn finalize(
@@ -133,59 +197,44 @@ pub(super) async fn finalize(
 /// Explains an invalid order, preferably by the challenges that failed.
 pub(super) async fn explain(order: &mut Order) -> Failure {
     let general = order.state().error.as_ref().map_or_else(|| "it has expired".to_owned(), detail);
-    let mut authorizations = order.authorizations();
-    let (mut message, mut refused) = (None, BTreeSet::new());
+    let failure = refusal(failed_hosts(order, false).await);
+    failure.unwrap_or_else(|| Failure::Final(format!("the order is invalid: {general}")))
+}
+
+/// The hosts whose challenge has failed. If the order `is_overdue`, also those that hold it up.
+async fn failed_hosts(order: &mut Order, is_overdue: bool) -> Reasons {
+    let (mut authorizations, mut reasons) = (order.authorizations(), Reasons::new());
+    // `validate` stops at a host whose request fails, so those after it have had no turn.
+    let mut had_turn = true;
     while let Some(Ok(authorization)) = authorizations.next().await {
-        if let Some(problem) = authorization.challenges.iter().find_map(|it| it.error.as_ref()) {
-            let host = authorization.identifier().to_string();
-            message = Some(format!(
-                "the CA failed to validate {}: {}; check that its DNS records lead to the ingress \
-                 controller, and that port 80 is open",
-                one_line(&host),
-                detail(problem)
-            ));
-            refused.insert(host);
-        }
+        let reason = match authorization.challenges.iter().find_map(|it| it.error.as_ref()) {
+            _ if authorization.status == AuthorizationStatus::Valid => continue,
+            Some(problem) => detail(problem),
+            None if authorization.status == AuthorizationStatus::Invalid => {
+                "it gives no reason".to_owned()
+            }
+            None if is_overdue && had_turn => {
+                let mut challenges = authorization.challenges.iter();
+                had_turn = challenges.any(|it| it.status != ChallengeStatus::Pending);
+                "it did not finish in time".to_owned()
+            }
+            None => continue,
+        };
+        reasons.insert(authorization.identifier().to_string(), reason);
     }
-    match message {
-        Some(message) => Failure::Refused(message, refused),
-        None => Failure::Final(format!("the order is invalid: {general}")),
-    }
+    reasons
+}
+
+fn refusal(reasons: Reasons) -> Option<Failure> {
+    let (host, reason) = reasons.last_key_value()?;
+    let message = format!(
+        "the CA failed to validate {}: {reason}; check that its DNS records lead to the ingress \
+         controller, and that port 80 is open",
+        one_line(host)
+    );
+    Some(Failure::Refused(message, reasons.into_keys().collect()))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn classify(status: u16, name: &str, detail: &str) -> Failure {
-        Failure::from(problem(status, name, detail))
-    }
-
-    fn problem(status: u16, name: &str, detail: &str) -> Error {
-        Error::Api(Problem {
-            r#type: Some(format!("urn:ietf:params:acme:error:{name}")),
-            detail: Some(detail.to_owned()),
-            status: Some(status),
-            subproblems: Vec::new(),
-        })
-    }
-
-    #[test]
-    fn a_refusal_blames_only_the_hosts_that_it_names() {
-        let hosts = BTreeSet::from(["a.test", "www.a.test"].map(str::to_owned));
-        let error = problem(400, "rejectedIdentifier", "not for \"www.a.test\"");
-        let Some(Failure::Refused(_, named)) = blame(&error, &hosts) else { panic!("{error}") };
-        assert_eq!(Vec::from_iter(named), ["www.a.test"]);
-        assert!(blame(&problem(429, "rateLimited", "too many for a.test"), &hosts).is_none());
-    }
-
-    #[test]
-    fn only_refusals_end_an_order() {
-        assert!(matches!(classify(503, "serverInternal", ""), Failure::Transient(_)));
-        assert!(matches!(classify(400, "badNonce", ""), Failure::Transient(_)));
-        let Failure::Final(text) = classify(429, "rateLimited", &"slow\n\x1b".repeat(999)) else {
-            panic!("a rate limit must end the order");
-        };
-        assert!(text.starts_with("the CA responded: slow  slow") && text.len() < 500, "{text}");
-    }
-}
+#[path = "order_test.rs"]
+mod tests;

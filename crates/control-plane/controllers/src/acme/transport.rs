@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{HOST, RETRY_AFTER, USER_AGENT};
+use http::header::{HOST, USER_AGENT};
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use instant_acme::{AccountBuilder, BodyWrapper, BytesResponse, HttpClient};
 use parking_lot::Mutex;
 use quorate_host::Io;
-use quorate_net_util::http1;
+use quorate_net_util::{http1, retry_after};
 use quorate_objects::acme::Settings;
 use quorate_registry::Registry;
 use quorate_registry::remote::{Destination, Target};
@@ -69,11 +69,14 @@ pub(super) async fn exchange(
     }
 }
 
-/// The seconds that a `Retry-After` header asks for, up to a week.
-fn parse_retry_after(value: &HeaderValue, now: i64) -> Option<i64> {
-    let text = value.to_str().ok()?.trim();
-    let from_date = || Some(jiff::fmt::rfc2822::parse(text).ok()?.timestamp().as_second() - now);
-    Some(text.parse::<i64>().ok().or_else(from_date)?.clamp(0, WEEK))
+/// Gives a problem the status of its response. The field is optional, and step-ca and Google omit it.
+fn with_status(body: Bytes, status: http::StatusCode) -> Bytes {
+    if status.as_u16() < 400 {
+        return body;
+    }
+    let Ok(Value::Object(mut problem)) = serde_json::from_slice(&body) else { return body };
+    problem.insert("status".to_owned(), status.as_u16().into());
+    Value::Object(problem).to_string().into()
 }
 
 #[derive(Clone)]
@@ -113,8 +116,8 @@ impl CaClient {
     async fn call(&self, request: Request<Body>) -> Result<Response<Bytes>, HttpError> {
         let response = tokio::time::timeout(CA_TIMEOUT, self.send(request)).await;
         let response = response.unwrap_or(Err(HttpError::Timeout(CA_TIMEOUT)));
-        let header = response.as_ref().ok().and_then(|it| it.headers().get(RETRY_AFTER));
-        *self.retry_after.lock() = header.and_then(|value| parse_retry_after(value, now()));
+        let headers = response.as_ref().ok().map(Response::headers);
+        *self.retry_after.lock() = headers.and_then(|headers| retry_after(headers, now(), WEEK));
         response
     }
 
@@ -144,28 +147,11 @@ impl HttpClient for CaClient {
             match client.call(request).await {
                 Ok(response) => {
                     let (parts, body) = response.into_parts();
+                    let body = with_status(body, parts.status);
                     Ok(BytesResponse { parts, body: Box::new(body) })
                 }
                 Err(error) => Err(instant_acme::Error::Other(error.into())),
             }
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_is_seconds_or_a_date() {
-        for (text, seconds) in [
-            ("120", Some(120)),
-            ("Thu, 01 Jan 1970 01:00:00 GMT", Some(3500)),
-            ("Thu, 01 Jan 1970 00:00:00 GMT", Some(0)),
-            ("99999999999", Some(WEEK)),
-            ("soon", None),
-        ] {
-            assert_eq!(parse_retry_after(&HeaderValue::from_static(text), 100), seconds, "{text}");
-        }
     }
 }
