@@ -30,13 +30,13 @@ OWN_MACHINES="$OWN_BUILD arm64 cgroup2 chaos chaos-encrypted guards operations s
 
 # A part is a suite with its arguments, after any variables. `PACKAGE=` marks those that need fault injection.
 PACKAGE_PARTS=(
-    systemd "SYSTEM=debian-12 systemd" sandbox "hosts ufw" "tutorial quickstart" recovery upgrade-apply "releases team"
+    systemd "SYSTEM=debian-12 systemd" sandbox "hosts ufw" "tutorial quickstart" recovery upgrade-apply reboot "releases team"
     "failover --faults power-cut --roles leader" "ROUNDS=1 recipes postgres" "week --seeds 1 --steps 8" standbys
     "drills safety" "storage 3 1" "conformance (Deployment|DNS|Secrets) should.*Conformance" "chaos kills"
 )
 RELEASE_PARTS=(
     lab systemd "SYSTEM=debian-12 systemd" sandbox "SYSTEM=debian-12 sandbox" hosts "SYSTEM=debian-13-docker-26 hosts" "SYSTEM=debian-12 hosts" cgroup2 tutorial
-    recovery upgrade migration upgrade-apply "releases adoption team failures data kills" "PACKAGE= releases steps" failover unnoticed recipes
+    recovery upgrade migration upgrade-apply reboot "releases adoption team failures data kills" "PACKAGE= releases steps" failover unnoticed recipes
     week standbys zones small-third year drills storage conformance chaos "PACKAGE= chaos clocks random" chaos-encrypted outages
     network-faults nft guards "PACKAGE= operations" "PACKAGE= slow" simulate-damage simulate-zones fuzz packaging dist arm64
     cargo-install advisories
@@ -72,6 +72,7 @@ suite_hosts() { on_package tests/hosts/run.sh "$@"; }
 suite_cgroup2() { on_package tests/hosts/cgroup2.sh; }
 suite_recovery() { on_package tests/recovery/run.sh; }
 suite_upgrade-apply() { on_package tests/upgrade/apply.sh; }
+suite_reboot() { on_package tests/upgrade/reboot.sh; }
 suite_failover() { on_package tests/failover/run.sh "$@"; }
 suite_recipes() { on_package tests/recipes/run.sh "$@"; }
 suite_week() { on_package python3 tests/week/run.py "$@"; }
