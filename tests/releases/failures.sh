@@ -8,7 +8,7 @@ part_failures() {
     play failed_build failed_push refused_secret failed_migration refused_write failed_start failed_healthcheck
 }
 part_steps() { play failure_before_the_commit_point failures_after_the_commit_point; }
-part_data() { play database_stays database_goes_back; }
+part_data() { play database_stays database_goes_back environment_goes_back; }
 
 expect_early_failure() { # expect_early_failure PATTERN
     local before
@@ -112,6 +112,14 @@ database_goes_back() {
     expect "up fails" exits_with_1 'error.*migrate' up bob
     expect_newest Failed bob
     expect_database_back undone
+}
+
+# The action `continue` is ignored, so the default applies.
+environment_goes_back() {
+    change bob bad-environment SCHEMA=default MIGRATION=false DB_FAILURE_ACTION=continue
+    expect "up fails" exits_with_1 'rolled back to what ran before' up bob
+    expect_newest Failed bob
+    expect_database_back default
 }
 
 expect_database_back() { # expect_database_back FAILED_SCHEMA

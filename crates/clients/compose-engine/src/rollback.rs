@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::deployed::{Deployed, VOLUME, is_terminating};
 use crate::project::ProjectArgs;
-use crate::releases::history::{History, contents, in_progress};
+use crate::releases::history::{History, contents, in_progress, progress_of, wait_until_idle};
 use crate::releases::{self, preview};
 use crate::up::settled::check_settled;
 use crate::up::{WaitTimeout, hosts};
@@ -38,7 +38,13 @@ pub struct Rollback {
 impl Rollback {
     pub async fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
         let deployed = Deployed::new(context, &args.name()?)?;
-        let history = History::read(&deployed).await?;
+        let mut history = History::read(&deployed).await?;
+        // A failed deploy suggests this command before it has ended.
+        if history.unfinished().is_some_and(|one| !progress_of(one).held.is_empty())
+            && self.number.is_some()
+        {
+            history = wait_until_idle(&deployed).await?;
+        }
         let live = releases::live(&deployed).await?;
         let running = capture(&live);
         let target = choose(&history, self.number, &running)?;

@@ -7,6 +7,7 @@ mod diff;
 mod engine;
 mod explain;
 pub mod health;
+mod migration;
 pub mod object;
 mod plan;
 mod progress;

@@ -9,6 +9,8 @@ const MAX_LOG: usize = 128 * 1024;
 const MAX_TEXT: usize = 4096;
 pub(crate) const MAX_ERRORS: usize = 20;
 
+const HELD: &str = "keeps its new version, which may have migrated its persistent data";
+
 /// How a release has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
@@ -176,11 +178,7 @@ impl Progress {
             _ => "The deploy was rolled back, except where that could harm data.",
         };
         lines.push(summary.to_owned());
-        lines.extend(self.held.iter().map(|name| {
-            format!(
-                "Service {name} keeps its new version, which may have migrated its persistent data."
-            )
-        }));
+        lines.extend(self.held.iter().map(|name| format!("Service {name} {HELD}.")));
         let one_offs = self.failure.iter().flat_map(|failure| &failure.one_offs);
         lines.extend(one_offs.map(|name| format!("The one-off service {name} is not undone.")));
         lines.join("\n")
@@ -201,6 +199,11 @@ impl Progress {
             self.log
                 .push(Line { kind: LineKind::Note, text: "further lines are left out".to_owned() });
         }
+    }
+
+    pub(crate) fn hold(&mut self, service: &str) {
+        self.held.push(service.to_owned());
+        self.say(LineKind::Note, &format!("{service} {HELD}"));
     }
 
     pub(crate) fn error(&mut self, why: &str) {

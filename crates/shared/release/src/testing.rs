@@ -60,7 +60,9 @@ pub struct World {
     /// The number of a write that fails. After a temporary error, it has taken effect.
     pub fault: Option<(usize, Error)>,
     pub list_error: Option<Error>,
-    seconds: i64,
+    /// The services whose containers are not ready until this second.
+    pub unhealthy_until: Vec<(&'static str, i64)>,
+    pub seconds: i64,
     uids: usize,
 }
 
@@ -125,7 +127,9 @@ impl World {
             "crash" => json!({"restartCount": 5, "state": {"terminated": {"exitCode": 1}}}),
             _ => json!({"state": {"running": {}}}),
         };
-        let works = container["state"]["running"].is_object();
+        let is_unhealthy =
+            self.unhealthy_until.iter().any(|(name, end)| *name == service && self.seconds < *end);
+        let works = container["state"]["running"].is_object() && !is_unhealthy;
         let truth = if works { "True" } else { "False" };
         let replicas = object::int(workload, "/spec/replicas");
         self.get(object::kind(workload), service).unwrap()["status"] = if is_job(workload) {
@@ -135,7 +139,8 @@ impl World {
                    "updatedReplicas": replicas, "availableReplicas": replicas * i64::from(works)})
         };
         let template = &workload["spec"]["template"];
-        if self.get("Pod", service).is_some_and(|pod| pod["template"] == *template) {
+        if let Some(pod) = self.get("Pod", service).filter(|pod| pod["template"] == *template) {
+            pod["status"]["conditions"][0]["status"] = json!(truth);
             return;
         }
         self.remove_pods(workload);

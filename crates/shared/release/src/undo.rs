@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use quorate_objects::compose::PAUSE_ANNOTATION;
 use quorate_objects::own::release::Service;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Error, Live};
 use crate::diff::{is_superseded, replaces_pods};
 use crate::engine::Round;
-use crate::object::{VOLUME, form, is_job, is_terminating, is_workload, key, kind, owner};
+use crate::migration::may_migrate;
+use crate::object::{
+    VOLUME, annotation, form, is_job, is_terminating, is_workload, key, kind, owner,
+};
 use crate::plan::{Plan, find, is_applied, objects, stale, supporting};
 use crate::progress::{LineKind, Phase, Stage};
 use crate::sharing::{exclude_each_other, share_data, writes_data};
@@ -44,11 +48,15 @@ impl<'a, C: Cluster> Round<'a, C> {
                 continue;
             }
             let succeeds_another = match self.previous(new) {
-                Some(old) => replaces_pods(stored, &old.workload),
+                Some(old) => {
+                    let pauses = annotation(&new.workload, PAUSE_ANNOTATION).is_some();
+                    replaces_pods(stored, &old.workload)
+                        && (pauses || may_migrate(&old.workload, &new.workload))
+                }
                 None => !new.must_complete && removed.iter().any(|old| share_data(old, stored)),
             };
             if succeeds_another && (has_run || !live.health(new).is_unstarted) {
-                self.progress.held.push(new.name.clone());
+                self.progress.hold(&new.name);
             }
         }
     }

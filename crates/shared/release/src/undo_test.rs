@@ -2,7 +2,7 @@ use quorate_objects::own::release::Goal;
 use quorate_objects::rollback;
 use serde_json::json;
 
-use crate::testing::Memory;
+use crate::testing::{Memory, Run};
 use crate::{Error, Outcome, rollback_spec, stopped};
 
 fn pair(web: &str, worker: &str) -> String {
@@ -70,6 +70,70 @@ fn a_service_that_may_have_written_to_data_is_held() {
         assert_eq!(report.contains("Service worker keeps its new version"), is_held);
         assert_eq!(cluster.images(), format!("web:a worker:{expected}"), "{settings}");
     }
+}
+
+/// A database with a volume, and its client, whose healthcheck may fail for 3 × (10 + 10) seconds.
+fn site(db: &str, web: &str, password: &str) -> String {
+    let environment = format!("environment: {{PASSWORD: {password}}}");
+    let check = "healthcheck: {test: [CMD, ok], interval: 10s, timeout: 10s, retries: 3}";
+    let web = format!("{web}, {environment}, {check}, depends_on: [worker]");
+    pair(&web, &format!("{db}, {environment}, volumes: ['v:/v']"))
+}
+
+/// Deploys until the release turns back. Then these services are unhealthy for so many seconds.
+fn turn_back<'a>(cluster: &'a Memory, file: &str, unhealthy: &[(&'static str, i64)]) -> Run<'a> {
+    let mut run = cluster.begin(file);
+    while !run.progress.is_undoing() {
+        assert!(run.round());
+    }
+    let mut world = cluster.world();
+    world.seconds = 1000;
+    world.unhealthy_until = unhealthy.iter().map(|(name, time)| (*name, 1000 + time)).collect();
+    run
+}
+
+#[test]
+fn a_changed_password_goes_back_everywhere_unless_the_service_pauses() {
+    let cluster = Memory::with(&site("a", "a", "old"));
+    let before = cluster.running();
+    cluster.begin(&site("a", "crash", "new")).ends(Outcome::Undone);
+    assert_eq!(cluster.running(), before);
+    let pauses = "a, deploy: {update_config: {failure_action: pause}}";
+    // That setting alone replaces no pod, so there is nothing to keep.
+    cluster.begin(&site(pauses, "crash", "old")).ends(Outcome::Undone);
+    let mut run = cluster.begin(&site(pauses, "crash", "new"));
+    run.ends(Outcome::PartlyUndone);
+    assert_eq!(run.progress.held, ["worker"]);
+}
+
+#[test]
+fn a_held_service_is_reported_at_once_and_ends_the_wait_early() {
+    let cluster = Memory::with(&site("a", "a", "old"));
+    let mut run = turn_back(&cluster, &site("b", "crash", "new"), &[("web", 999)]);
+    run.round();
+    assert!(run.progress.log.iter().any(|line| line.text.starts_with("worker keeps its new")));
+    let report = run.ends(Outcome::PartlyUndone);
+    let expected = "web has not passed its healthcheck (after 30s beside the new worker)";
+    assert!(report.contains(expected), "{report}");
+    assert_eq!(cluster.images(), "web:a worker:b");
+}
+
+#[test]
+fn the_way_back_gives_up_on_a_healthcheck_as_the_way_forward_does() {
+    let cluster = Memory::with(&site("a", "a", "old"));
+    let mut run = turn_back(&cluster, &site("a", "crash", "new"), &[("web", 999)]);
+    let report = run.ends(Outcome::PartlyUndone);
+    assert!(report.contains("rolling back: service web has not passed its health"), "{report}");
+    assert!((1070..1080).contains(&cluster.world().seconds), "{report}");
+}
+
+#[test]
+fn the_way_back_allows_for_a_slow_dependency_and_a_start_period() {
+    let cluster = Memory::with(&site("a", "a", "old"));
+    turn_back(&cluster.copy(), &site("a", "crash", "new"), &[("worker", 100), ("web", 150)])
+        .ends(Outcome::Undone);
+    let patient = site("a", "crash", "new").replace("retries: 3", "retries: 3, start_period: 2m");
+    turn_back(&cluster, &patient, &[("web", 150)]).ends(Outcome::Undone);
 }
 
 #[test]

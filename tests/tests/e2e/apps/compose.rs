@@ -24,6 +24,7 @@ pub(super) fn cases() -> Vec<Case> {
         a_project_follows_its_file,
         failures_are_explained,
         logs_outlive_their_pods,
+        a_failed_deploy_leaves_one_password_or_says_how_to,
         a_swarm_stack_runs_and_rolls_back,
         down_keeps_a_volume_that_another_pod_uses,
         mistakes_get_a_hint,
@@ -331,7 +332,64 @@ async fn logs_outlive_their_pods(cluster: &TestCluster) -> Result<()> {
     has(&talker.quorate(&["logs", "--archived", pod]).await?.ok()?, &["first"])?;
     let elsewhere = cluster.ok(&["logs", "--archived", pod]).await?;
     ensure!(elsewhere.is_empty(), "{elsewhere}");
-    talker.compose(&["down"]).await?.ok().map(drop)
+
+    // Its first two containers exit, so the pod has one log in each place where logs are kept.
+    let restarts = "services:\n  web: {image: '${IMAGE}', stop_grace_period: 1s, volumes: ['v:/v'], \
+                    command: [sh, -c, 'echo >>/v/n; n=$$(wc -l </v/n); echo run $$n; \
+                    [ $$n = 3 ] && sleep 600']}\nvolumes: {v: {}}";
+    talker.write("compose.yaml", restarts)?;
+    talker.compose(&["up"]).await?.ok()?;
+    let all = "first\nsecond\nrun 1\nrun 2\nrun 3\n";
+    let since = ["logs", "--since", "1h", "--no-log-prefix", "web"];
+    let is_whole = async || {
+        let log = talker.compose(&since).await?.ok()?;
+        ensure!(log == all, "{log:?}");
+        Ok(())
+    };
+    cluster.wait("each container's log is printed once, in order", is_whole).await?;
+    let log = talker.compose(&["logs", "--no-log-prefix"]).await?.ok()?;
+    ensure!(log == "run 3\n", "{log:?}");
+    talker.compose(&["down", "-v"]).await?.ok()?;
+    cluster.wait("the logs outlive the project", is_whole).await
+}
+
+const SITE: &str = "
+services:
+  db:
+    image: ${IMAGE}
+    command: [sh, -c, 'sleep 600 # VERSION']
+    stop_grace_period: 0s
+    environment: {KEY: WORD}
+    volumes: ['data:/data']
+  web: {image: '${IMAGE}', command: [PROGRAM, '600'], stop_grace_period: 0s, depends_on: [db]}
+volumes: {data: {}}
+";
+
+async fn a_failed_deploy_leaves_one_password_or_says_how_to(cluster: &TestCluster) -> Result<()> {
+    let site = Project::new(cluster, "site")?;
+    let up = async |version: &str, word: &str, program: &str| {
+        let file = SITE.replace("VERSION", version).replace("WORD", word);
+        site.write("compose.yaml", &file.replace("PROGRAM", program))?;
+        site.compose(&["up"]).await
+    };
+    let has_old_password = async || {
+        let key = site.compose(&["exec", "-T", "db", "sh", "-c", "echo $KEY"]).await?.ok()?;
+        has(&key, &["old"])
+    };
+    up("1", "old", "sleep").await?.ok()?;
+    up("1", "new", "absent").await?.fails_with(&["db rolled back", "to what ran before it"])?;
+    cluster.wait("db has the old password", has_old_password).await?;
+
+    let mixed = up("2", "new", "absent").await?;
+    mixed.fails_with(&["\ndb keeps its new version", "To take db back too", " rollback 1"])?;
+    let is_reported = async || {
+        let status = cluster.quorate(&["status"]).await?;
+        has(&status.stdout, &["with the new version of db", "-p site -n site rollback 1"])
+    };
+    cluster.wait("status names the command", is_reported).await?;
+    site.compose(&["rollback", "1"]).await?.ok()?;
+    cluster.wait("db has the old password again", has_old_password).await?;
+    site.compose(&["down", "-v"]).await?.ok().map(drop)
 }
 
 const STACK: &str = r#"

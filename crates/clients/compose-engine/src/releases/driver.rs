@@ -26,6 +26,8 @@ pub struct Printer {
     /// Standard output belongs to the command of `run`.
     hides_objects: bool,
     printed: usize,
+    /// How many held services have been reported.
+    held: usize,
 }
 
 impl Printer {
@@ -48,6 +50,21 @@ impl Printer {
         }
         Ok(())
     }
+
+    /// Whether another service keeps its new version, and the report is still to come.
+    pub fn is_newly_mixed(&mut self, progress: &Progress) -> bool {
+        let reported = std::mem::replace(&mut self.held, progress.held.len());
+        self.held > reported && progress.outcome().is_none()
+    }
+}
+
+/// The advice that ends a mixed state. `previous` is the last successful release, if one is recorded.
+pub fn way_back(progress: &Progress, previous: Option<u32>) -> String {
+    let command = match previous {
+        Some(number) => format!("`quorate compose rollback {number}`"),
+        None => "`quorate compose up` with the previous files".to_owned(),
+    };
+    format!("To take {} back too, run {command}.", progress.held.join(", "))
 }
 
 /// Starts services for `start`, `restart` and `run`. It deletes nothing, and never goes back.
@@ -89,6 +106,9 @@ async fn drive(
         }
         let next = Box::pin(engine.step(&mut progress, time::timestamp())).await;
         printer.show(&progress)?;
+        if printer.is_newly_mixed(&progress) {
+            printer.screen.note(&way_back(&progress, None));
+        }
         if next.is_ok() {
             answered_at = Instant::now();
         }
@@ -104,7 +124,7 @@ async fn drive(
     }
     let mut report = progress.report();
     if !progress.held.is_empty() {
-        report.push_str("\nTo go back anyway, run `quorate compose up` with the previous files.");
+        report = format!("{report}\n{}", way_back(&progress, None));
     }
     Err(CliError::Plain(report))
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use super::driver::{CANCELLING, OUTAGE_TIMEOUT, Printer};
+use super::driver::{CANCELLING, OUTAGE_TIMEOUT, Printer, way_back};
 use super::history::{self, History, QUEUE_TIMEOUT, progress_of};
 use crate::deployed::{Deployed, POLL_INTERVAL};
 
@@ -70,7 +70,12 @@ impl Follower<'_> {
                 changed_at = answered_at;
             }
             self.release = found;
-            self.printer.show(&progress_of(&self.release))?;
+            let progress = progress_of(&self.release);
+            self.printer.show(&progress)?;
+            if self.printer.is_newly_mixed(&progress) {
+                let advice = self.way_back().await;
+                self.printer.screen.note(&advice);
+            }
             if changed_at.elapsed() >= stall_timeout {
                 return Err(left_running("timed out waiting for the deploy"));
             }
@@ -110,13 +115,16 @@ impl Follower<'_> {
         let mut report =
             status.error.clone().unwrap_or_else(|| "error: the deploy was cancelled".to_owned());
         if !progress_of(&self.release).held.is_empty() {
-            let history = History::read(self.deployed).await.unwrap_or_default();
-            let verb = match history.succeeded().find(|one| one.status.number < status.number) {
-                Some(previous) => format!("rollback {}", previous.status.number),
-                None => "rollback".to_owned(),
-            };
-            report = format!("{report}\nTo go back anyway, run `quorate compose {verb}`.");
+            report = format!("{report}\n{}", self.way_back().await);
         }
         Err(CliError::Plain(report))
+    }
+
+    /// The advice that ends a mixed state.
+    async fn way_back(&self) -> String {
+        let history = History::read(self.deployed).await.unwrap_or_default();
+        let previous =
+            history.succeeded().find(|one| one.status.number < self.release.status.number);
+        way_back(&progress_of(&self.release), previous.map(|one| one.status.number))
     }
 }

@@ -24,6 +24,8 @@ pub struct Deploy {
     pub update_config: UpdateConfig,
     /// Set by `update_config.failure_action: rollback`.
     pub rollback: Option<Rollback>,
+    /// Set by `update_config.failure_action: pause`.
+    pub pauses: bool,
     pub restart_policy: Option<RestartPolicy>,
     /// What the service's name resolves to.
     pub endpoint_mode: EndpointMode,

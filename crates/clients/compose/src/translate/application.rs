@@ -14,8 +14,7 @@ use crate::Diagnostic;
 /// need not be inspected again.
 pub const IMAGE_VOLUMES_ANNOTATION: &str = "compose.quorate.dev/image-volumes";
 
-/// The annotation of a pod template that holds an [`ImagePin::Recorded`].
-pub const IMAGE_ID_ANNOTATION: &str = "compose.quorate.dev/image-id";
+pub use quorate_objects::compose::IMAGE_ID_ANNOTATION;
 
 /// The annotation of a pod template whose image is an [`ImagePin::Id`]: the image's name.
 pub const IMAGE_NAME_ANNOTATION: &str = "compose.quorate.dev/image-name";

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use quorate_objects::compose::is_socket_name;
+use quorate_objects::compose::{COPY_SUB_PATH as COPY, is_socket_name};
 use serde_json::json;
 
 use super::data::is_in_project;
@@ -17,8 +17,6 @@ const MAX_ENTRIES: usize = 256;
 /// Where a machine keeps its own state. Outside the project, such a mount means the node's copy.
 const SYSTEM_DIRECTORIES: [&str; 11] =
     ["/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sys", "/usr", "/var"];
-/// The copy's path in its volume. Mounting that hides the volume's own symlinks.
-const COPY: &str = "content";
 const DOCKER_SOCKET_LIMITS: &str = "and gives control of that node. Its Docker has no Swarm API, \
     and lists only that node's containers, without their Compose names, labels, ports and networks. \
     So discovery by labels (Traefik, nginx-proxy), image updates (Watchtower) and stack management \

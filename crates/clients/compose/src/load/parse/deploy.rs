@@ -60,9 +60,8 @@ fn section(fields: &Fields<'_>) -> Deploy {
         (limits.unwrap_or_default(), reserved.unwrap_or_default())
     });
     let (limits, (reservations, devices)) = amounts.unwrap_or_default();
-    let update =
-        fields.section("update_config", |fields| (update_config(fields), rollback(fields)));
-    let (update_config, rollback) = update.unwrap_or_default();
+    let update = fields.section("update_config", |fields| (update_config(fields), failure(fields)));
+    let (update_config, (rollback, pauses)) = update.unwrap_or_default();
     fields.unsupported(unsupported::DEPLOY);
     Deploy {
         mode: fields.choice("mode", &modes).unwrap_or_default(),
@@ -74,6 +73,7 @@ fn section(fields: &Fields<'_>) -> Deploy {
         placement: fields.section("placement", placement).unwrap_or_default(),
         update_config,
         rollback,
+        pauses,
         restart_policy: fields.section("restart_policy", restart_policy),
         endpoint_mode: fields.choice("endpoint_mode", &endpoint_modes).unwrap_or_default(),
     }
@@ -134,15 +134,15 @@ fn update_config(fields: &Fields<'_>) -> UpdateConfig {
     }
 }
 
-/// Reads the keys of `update_config` that are about failure.
-fn rollback(fields: &Fields<'_>) -> Option<Rollback> {
-    let action = fields.child("failure_action");
-    if action.and_then(|tree| tree.text().ok()) != Some("rollback") {
+/// Reads the keys of `update_config` that are about failure: the rollback, and whether it is `pause`.
+fn failure(fields: &Fields<'_>) -> (Option<Rollback>, bool) {
+    let action = fields.child("failure_action").and_then(|tree| tree.text().ok());
+    if action != Some("rollback") {
         fields.unsupported(unsupported::UPDATE_CONFIG);
-        return None;
+        return (None, action == Some("pause"));
     }
     fields.unsupported(unsupported::ROLLBACK);
-    Some(Rollback { monitor: fields.get("monitor", duration) })
+    (Some(Rollback { monitor: fields.get("monitor", duration) }), false)
 }
 
 fn restart_policy(fields: &Fields<'_>) -> RestartPolicy {

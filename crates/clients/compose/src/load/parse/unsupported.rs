@@ -196,8 +196,12 @@ pub const DEPLOY: &[Unsupported] =
     &[ignored(&["rollback_config"], "a rollback follows `update_config`", REMOVE)];
 
 pub const UPDATE_CONFIG: &[Unsupported] = &[
-    ignored(&["failure_action"], "an update that fails pauses", "use `pause` or `rollback`")
-        .unless(&["pause"]),
+    ignored(
+        &["failure_action"],
+        "an update that fails does not go on",
+        "use `pause` or `rollback`",
+    )
+    .unless(&["pause"]),
     ignored(
         &["monitor", "max_failure_ratio"],
         "an update goes on when the new replicas are healthy",
