@@ -336,6 +336,8 @@ def return_alone(service: Service) -> None:
         move(service)
         service.check()
     nodes, home = service.cluster.nodes, service.node()
+    # Docker does not sync a new container's files, and only they have its password.
+    service.lab.sh(home, "sync -f /")
     each(lambda machine: service.lab.run("power-cut", machine), nodes)
     service.lab.run("boot", home)
     expected = service.model.rows()
