@@ -40,10 +40,10 @@ impl Rollback {
         let deployed = Deployed::new(context, &args.name()?)?;
         let mut history = History::read(&deployed).await?;
         // A failed deploy suggests this command before it has ended.
-        if history.unfinished().is_some_and(|one| !progress_of(one).held.is_empty())
-            && self.number.is_some()
-        {
+        let mixed = history.unfinished().filter(|one| !progress_of(one).held.is_empty());
+        if let Some(failed) = self.number.and(mixed).map(|one| one.status.number) {
             history = wait_until_idle(&deployed).await?;
+            check_is_newest(&history, failed)?;
         }
         let live = releases::live(&deployed).await?;
         let running = capture(&live);
@@ -72,6 +72,18 @@ impl Rollback {
             return print::text(&preview::summary(&differences));
         }
         Box::pin(releases::deploy(&deployed, &spec)).await
+    }
+}
+
+/// A deploy that was queued behind the failed one may have repaired it.
+fn check_is_newest(history: &History, failed: u32) -> Result<()> {
+    match history.releases.iter().rfind(|one| one.status.number > failed) {
+        Some(newer) => Err(CliError::local(format!(
+            "release {} by {} has followed the failed one, so nothing was rolled back; see \
+             `quorate compose history`, and repeat the command to go back anyway",
+            newer.status.number, newer.status.user
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -143,5 +155,14 @@ mod tests {
         assert!(refusal(Phase::Failed, Some(3)).contains("no release 3"));
         assert!(refusal(Phase::Succeeded, None).contains("no earlier release"));
         assert!(refusal(Phase::Running, Some(1)).contains("during a deploy"));
+    }
+
+    #[test]
+    fn a_deploy_that_ran_during_the_wait_is_not_undone() {
+        let file = "services: {web: {image: a}}";
+        let mut history = History::new(vec![release(2, Phase::Failed, file)]);
+        check_is_newest(&history, 2).unwrap();
+        history.releases.push(release(3, Phase::Succeeded, file));
+        assert!(check_is_newest(&history, 2).unwrap_err().message().contains("release 3 by"));
     }
 }

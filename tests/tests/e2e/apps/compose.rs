@@ -381,7 +381,8 @@ async fn a_failed_deploy_leaves_one_password_or_says_how_to(cluster: &TestCluste
     cluster.wait("db has the old password", has_old_password).await?;
 
     let mixed = up("2", "new", "absent").await?;
-    mixed.fails_with(&["\ndb keeps its new version", "To take db back too", " rollback 1"])?;
+    let advice = "To take db back too, run `quorate compose -p site -n site rollback 1`";
+    mixed.fails_with(&["\ndb keeps its new version", advice])?;
     let is_reported = async || {
         let status = cluster.quorate(&["status"]).await?;
         has(&status.stdout, &["with the new version of db", "-p site -n site rollback 1"])

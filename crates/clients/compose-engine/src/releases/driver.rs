@@ -59,10 +59,11 @@ impl Printer {
 }
 
 /// The advice that ends a mixed state. `previous` is the last successful release, if one is recorded.
-pub fn way_back(progress: &Progress, previous: Option<u32>) -> String {
+pub fn way_back(deployed: &Deployed, progress: &Progress, previous: Option<u32>) -> String {
+    let compose = format!("quorate compose -p {} -n {}", deployed.project, deployed.namespace);
     let command = match previous {
-        Some(number) => format!("`quorate compose rollback {number}`"),
-        None => "`quorate compose up` with the previous files".to_owned(),
+        Some(number) => format!("`{compose} rollback {number}`"),
+        None => format!("`{compose} up` with the previous files"),
     };
     format!("To take {} back too, run {command}.", progress.held.join(", "))
 }
@@ -107,7 +108,7 @@ async fn drive(
         let next = Box::pin(engine.step(&mut progress, time::timestamp())).await;
         printer.show(&progress)?;
         if printer.is_newly_mixed(&progress) {
-            printer.screen.note(&way_back(&progress, None));
+            printer.screen.note(&way_back(deployed, &progress, None));
         }
         if next.is_ok() {
             answered_at = Instant::now();
@@ -124,7 +125,7 @@ async fn drive(
     }
     let mut report = progress.report();
     if !progress.held.is_empty() {
-        report = format!("{report}\n{}", way_back(&progress, None));
+        report = format!("{report}\n{}", way_back(deployed, &progress, None));
     }
     Err(CliError::Plain(report))
 }

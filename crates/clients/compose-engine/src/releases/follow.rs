@@ -125,6 +125,6 @@ impl Follower<'_> {
         let history = History::read(self.deployed).await.unwrap_or_default();
         let previous =
             history.succeeded().find(|one| one.status.number < self.release.status.number);
-        way_back(&progress_of(&self.release), previous.map(|one| one.status.number))
+        way_back(self.deployed, &progress_of(&self.release), previous.map(|one| one.status.number))
     }
 }
