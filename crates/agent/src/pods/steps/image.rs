@@ -5,7 +5,7 @@ use quorate_objects::image_name;
 use quorate_resources::eviction::ranking::is_critical;
 use quorate_runtime::{ContainerInfo, ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
 
-use super::pushed_image;
+use super::{lost_secrets, pushed_image};
 use crate::images;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
@@ -58,7 +58,10 @@ async fn pull(
     }
     context.pulled.record_use(&image);
     let is_restart = previous.is_some_and(|previous| previous.image == image);
-    let refreshes = policy == PullPolicy::Always && !(is_restart && lacks_login(context, pod));
+    // Inherited variables include the old image's ENV, which would override a newer one's.
+    let keeps_image = is_restart
+        && (lacks_login(context, pod) || lost_secrets::must_inherit(context, pod, container));
+    let refreshes = policy == PullPolicy::Always && !keeps_image;
     if let Some(found) = before.as_ref().filter(|_| !refreshes) {
         let text = format!("Container image \"{image}\" already present on machine");
         events.normal(part, "Pulled", text);

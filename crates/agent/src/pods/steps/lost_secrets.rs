@@ -10,6 +10,13 @@ use quorate_runtime::ContainerInfo;
 use crate::pods::context::{CONTAINER_CREATING, Context, StepError};
 use crate::pods::env::Variables;
 
+/// Whether the container can start only with inherited variables.
+pub(super) fn must_inherit(context: &Context, pod: &Pod, container: &Container) -> bool {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    secrets::in_variables_of(container)
+        .any(|name| context.objects.read().has_lost_secret(namespace, name))
+}
+
 /// The variables of the container's last instance, if it needs them in place of a lost Secret.
 ///
 /// # Errors

@@ -61,3 +61,22 @@ async fn containers_inherit_their_variables_until_a_leader_returns() {
     let started: Vec<_> = specs.iter().map(|it| format!("{} {}", it.name, it.args[0])).collect();
     assert_eq!(started, ["i old", "a old", "a old", "b new"]);
 }
+
+#[tokio::test]
+async fn a_container_that_inherits_its_variables_keeps_its_image() {
+    let mut object = crate::pods::fake::with_inits("Always", json!([]));
+    object.spec.as_mut().unwrap().containers = parse(json!([{"name": "a", "image": "img:1",
+        "imagePullPolicy": "Always", "envFrom": [{"secretRef": {"name": "s"}}]}]));
+    let mut node = fixture();
+    confirm(&node.objects, &[secret("b2xk")]);
+    node.assign(&object);
+    node.until_running(&["a"]).await;
+
+    let mut node = rebooted(node);
+    node.assign(&object);
+    node.until_running(&["a"]).await;
+    let events = node.outbox.batch().unwrap().events;
+    let of_a = events.iter().filter(|event| event.field_path == "spec.containers{a}");
+    let reasons: Vec<_> = of_a.map(|event| event.reason.as_str()).collect();
+    assert!(reasons.contains(&"Pulled") && !reasons.contains(&"Pulling"), "{reasons:?}");
+}
