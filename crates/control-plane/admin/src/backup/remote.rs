@@ -1,6 +1,7 @@
 //! The destination to which a master uploads, with the results of its uploads there.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use quorate_store::Revision;
@@ -17,6 +18,8 @@ pub(super) struct Remote {
     /// encryption.
     pub since: Revision,
     pub results: Mutex<Target>,
+    /// At the last upload, another cluster had uploaded since the one before.
+    pub is_shared: AtomicBool,
     /// Held during an upload; contains the last backup that was read back from S3 intact.
     pub uploading: tokio::sync::Mutex<Option<BackupName>>,
 }
@@ -24,8 +27,8 @@ pub(super) struct Remote {
 impl Remote {
     pub fn new(url: String, bucket: Result<Bucket, String>, since: Revision) -> Self {
         let results = Target { error: bucket.as_ref().err().cloned(), ..Target::default() };
-        let uploading = tokio::sync::Mutex::default();
-        Self { url, bucket, since, results: Mutex::new(results), uploading }
+        let (is_shared, uploading) = (AtomicBool::default(), tokio::sync::Mutex::default());
+        Self { url, bucket, since, results: Mutex::new(results), is_shared, uploading }
     }
 
     fn equals(&self, other: &Self) -> bool {

@@ -5,6 +5,7 @@
 //! send the key or the backups elsewhere, and an interrupted change leaves the old destination its key.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -44,6 +45,8 @@ pub struct BackupSettings {
     backups: Arc<Backups>,
     /// Held from reading the destination until it is in effect, so that no older one replaces it.
     refreshing: tokio::sync::Mutex<()>,
+    /// A key is stored without a destination, as after a `kubectl replace` of the ClusterConfig.
+    has_unused_key: AtomicBool,
 }
 
 impl BackupSettings {
@@ -57,7 +60,8 @@ impl BackupSettings {
     ) -> Arc<Self> {
         let sealer = Sealer::new(Arc::clone(&store), keys);
         let refreshing = tokio::sync::Mutex::default();
-        Arc::new(Self { store, registry, sealer, backups, refreshing })
+        let has_unused_key = AtomicBool::default();
+        Arc::new(Self { store, registry, sealer, backups, refreshing, has_unused_key })
     }
 
     /// Tries from this master everything that uploads need. Changes no setting.
@@ -131,11 +135,25 @@ impl BackupSettings {
         Ok(previous)
     }
 
-    /// Adds a finding if nodes receive the destination's key.
+    /// Adds the leader's findings about the destination and its key.
     pub fn report(&self, status: &mut v1::StatusResponse) {
-        if self.backups.is_leader() && self.shares_volume_key() {
+        if !self.backups.is_leader() {
+            return;
+        }
+        if self.shares_volume_key() {
             let cause = "cluster backups use the S3 key of volume backups, which nodes receive";
             own::report(status, codes::BACKUP_KEY_SHARED.finding(Subject::cluster(), cause));
+        }
+        if self.has_unused_key.load(Ordering::Relaxed) {
+            let cause = "the cluster has an S3 key for backups, but its ClusterConfig has no \
+                         spec.backup, so nothing is uploaded with it";
+            let finding = codes::BACKUP_DESTINATION_MISSING.finding(Subject::cluster(), cause);
+            own::report(status, finding);
+        }
+        let configured = self.backups.configured.borrow().clone();
+        if let Some(remote) = configured.filter(|remote| remote.is_shared.load(Ordering::Relaxed)) {
+            let cause = format!("another cluster also uploads its backups to {}", remote.url);
+            own::report(status, codes::BACKUP_PREFIX_SHARED.finding(Subject::cluster(), cause));
         }
     }
 
@@ -198,8 +216,12 @@ impl BackupSettings {
         let config = self.store.range(RangeRequest::key(config_key()), consistency).await?;
         let Some(spec) = config.kvs.first().and_then(|record| spec_of(&record.value)) else {
             self.backups.configure(None);
+            let keys = RangeRequest::new(KeyRange::prefix(BACKUP_KEYS_PREFIX));
+            let keys = self.store.range(keys, Consistency::Serializable).await?.kvs;
+            self.has_unused_key.store(!keys.is_empty(), Ordering::Relaxed);
             return Ok(());
         };
+        self.has_unused_key.store(false, Ordering::Relaxed);
         let (bucket, since) = Box::pin(self.open(&spec)).await?;
         self.backups.configure(Some(Remote::new(spec.url, bucket, since)));
         Ok(())

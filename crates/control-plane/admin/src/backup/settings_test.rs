@@ -5,6 +5,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio_util::sync::DropGuard;
 
+use super::super::name::BackupName;
 use super::super::{BackupOptions, testing};
 use super::*;
 
@@ -133,6 +134,40 @@ async fn an_edit_cannot_take_the_key_to_another_server() {
     Box::pin(replace_spec(&fixture.settings.registry, Some(&spec), &options)).await.unwrap();
     tokio::time::timeout(Duration::from_secs(60), configured.changed()).await.unwrap().unwrap();
     assert!(fixture.status().warnings[0].contains("no S3 key for s3://bucket/cluster"));
+}
+
+#[tokio::test]
+async fn a_destination_that_an_edit_removed_is_reported_until_it_is_disabled() {
+    let fixture = Fixture::new(NEWEST_VERSION, false).await;
+    fixture.enable(URL, "id").await.unwrap();
+    let options = WriteOptions::default();
+    Box::pin(replace_spec(&fixture.settings.registry, None, &options)).await.unwrap();
+    fixture.settings.refresh(Consistency::Linearizable).await.unwrap();
+    assert!(fixture.status().warnings[0].contains("has no spec.backup"));
+    fixture.settings.set(None).await.unwrap();
+    assert!(fixture.status().warnings.is_empty());
+}
+
+#[tokio::test]
+async fn a_running_copy_is_reported_and_a_lost_cluster_is_not() {
+    let fixture = Fixture::new(NEWEST_VERSION, false).await;
+    let backups = &fixture.settings.backups;
+    let objects = Arc::new(object_store::memory::InMemory::new());
+    let bucket = Bucket::for_tests(objects.clone());
+    backups.configure(Some(Remote::new(URL.into(), Ok(Bucket::for_tests(objects)), 1)));
+    let file = backups.create("manual").await.unwrap();
+    for (year, is_shared) in [(2000, false), (2999, true)] {
+        let name = format!("{year}0101T000000.000Z_other_m1_r1_manual.snapshot");
+        bucket.store(&file, &BackupName::parse(&name).unwrap(), false).await.unwrap();
+        for _ in 0..3 {
+            fixture.store.txn(TxnRequest::put("key", "value")).await.unwrap();
+            assert_eq!(backups.create_and_upload().await.unwrap().s3_error, "");
+        }
+        let warnings = fixture.status().warnings;
+        assert_eq!(warnings.iter().any(|text| text.contains("another cluster")), is_shared);
+    }
+    let kept = bucket.list().await.unwrap();
+    assert_eq!(kept.iter().filter(|stored| stored.name.cluster == "other").count(), 2);
 }
 
 #[tokio::test]

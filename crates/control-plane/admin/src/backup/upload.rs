@@ -1,5 +1,6 @@
 //! Uploads: the leader keeps S3 up to date with its newest local backup, and applies retention there.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::name::{self, BackupName, Stored};
@@ -63,7 +64,14 @@ impl Backups {
         name: BackupName,
         verified: &mut Option<BackupName>,
     ) -> Result<Option<BackupName>, String> {
-        let mut uploaded = self.uploaded_backups(bucket).await?;
+        let cluster = self.cluster_tag();
+        let (mut uploaded, others): (Vec<_>, Vec<_>) =
+            bucket.list().await?.into_iter().partition(|stored| stored.name.cluster == cluster);
+        // The backups of a lost cluster are older than all of its successor's.
+        let is_shared = uploaded.iter().rfind(|own| own.name < name).is_some_and(|previous| {
+            others.iter().any(|other| other.name.time > previous.name.time)
+        });
+        remote.is_shared.store(is_shared, Ordering::Relaxed);
         let newest = uploaded.last().map(|stored| stored.name.clone());
         if let Some(newer) = newest.as_ref().filter(|newest| **newest > name) {
             return Ok(Some(newer.clone()));

@@ -154,6 +154,19 @@ define_codes! {
         remedy: "check the bucket and its credentials, then run `quorate backup now`",
     }
 
+    BACKUP_DESTINATION_MISSING("BackupDestinationMissing", Warning) {
+        meaning: "The cluster has an S3 key from `quorate backup enable`, but `spec.backup` of the \
+                  ClusterConfig is gone, so nothing is uploaded with it.",
+        remedy: "run `quorate backup enable` again, or `quorate backup disable` to delete the key",
+    }
+
+    BACKUP_PREFIX_SHARED("BackupPrefixShared", Warning) {
+        meaning: "Another cluster, such as a copy of this one, uploads to the same prefix, so a \
+                  rebuild from the newest backup there may take that cluster's.",
+        remedy: "on the other cluster, or on this one if it is the copy, run `quorate backup \
+                 disable`, or `quorate backup enable` with another prefix",
+    }
+
     BACKUP_UPLOAD_OVERDUE("BackupUploadOverdue", Warning) {
         meaning: "The newest uploaded backup is older than two intervals and 15 minutes.",
         remedy: "run `quorate backup now`, and check the leader's log",

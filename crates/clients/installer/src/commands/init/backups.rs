@@ -141,20 +141,39 @@ impl BackupArgs {
         Ok(())
     }
 
+    /// Where backups go. `command` completes one that acts on the new cluster.
+    fn upload_advice(&self, command: impl Fn(&str) -> String) -> Option<String> {
+        // The key is encrypted in the snapshot, so only a running master can try it.
+        if let Some(url) = &self.inherited_url {
+            return Some(format!(
+                "Warning: backups go to {url}, with the snapshot's S3 key, which has not been \
+                 tested. Test it with `{}`, and replace it with `{}`.\nIf the snapshot's cluster \
+                 is still running, run `{}` now, or a rebuild from there may take this copy's \
+                 backups.",
+                command("backup now"),
+                command(&format!("backup enable {url}")),
+                command("backup disable")
+            ));
+        }
+        match self.upload_url() {
+            Some(url) => Some(format!(
+                "Backups are uploaded to {url}. Those of other clusters there are never deleted."
+            )),
+            None if self.rehearsal => {
+                Some("This is a rehearsal: the cluster writes no backups to S3.".to_owned())
+            }
+            None => self.rebuilds().then(|| {
+                "The cluster keeps its backups only on its masters, until you run `quorate backup \
+                 enable` (docs/backup.md, \"S3\")."
+                    .to_owned()
+            }),
+        }
+    }
+
     /// Tells the operator where backups go, and how volumes come back.
     pub fn advise(&self, machine: &Machine) {
-        match self.inherited_url.as_deref().or(self.upload_url()) {
-            Some(url) => eprintln!(
-                "\nBackups are uploaded to {url}. Those of other clusters there are never deleted."
-            ),
-            None if self.rehearsal => {
-                eprintln!("\nThis is a rehearsal: the cluster writes no backups to S3.");
-            }
-            None if self.rebuilds() => eprintln!(
-                "\nThe cluster keeps its backups only on its masters, until you run `quorate \
-                 backup enable` (docs/backup.md, \"S3\")."
-            ),
-            None => {}
+        if let Some(advice) = self.upload_advice(|command| machine.cluster_command(command)) {
+            eprintln!("\n{advice}");
         }
         if self.restore_volumes == Some(true) {
             eprintln!(

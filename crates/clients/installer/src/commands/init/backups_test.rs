@@ -36,6 +36,11 @@ fn the_destination_in_a_snapshot_needs_no_flag() {
     let mut args = parse("--from-snapshot s3://b/p").unwrap();
     args.adopt_destination(&snapshot).unwrap();
     assert_eq!(args.master_option(), None);
+    let advice = args.upload_advice(str::to_owned).unwrap();
+    for part in ["not been tested", "`backup now`", "`backup enable s3://b/p`", "`backup disable`"]
+    {
+        assert!(advice.contains(part), "{advice}");
+    }
     let mut args = parse("--from-snapshot file --backup-url s3://b/new").unwrap();
     assert!(args.adopt_destination(&snapshot).is_err());
 }
