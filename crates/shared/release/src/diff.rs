@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use quorate_objects::compose::SPEC_HASH_ANNOTATION;
+use quorate_objects::compose::{PAUSE_ANNOTATION, SPEC_HASH_ANNOTATION};
 use quorate_objects::last_applied;
 use quorate_objects::own::release::{Action, Service, Spec};
 use serde_json::Value;
@@ -76,11 +76,18 @@ impl Difference {
 }
 
 /// Restores the nulls that a stored release has lost. With them, a variable from a Secret replaces a
-/// literal that `rollout undo` has brought back. Drops the UID, which is only a precondition.
+/// literal that `rollout undo` has brought back. Drops the UID, which is only a precondition, and
+/// [`PAUSE_ANNOTATION`], which concerns only its release and must not make a service count as changed.
 pub fn applicable(manifest: &Value) -> Value {
     let mut manifest = manifest.clone();
     if let Some(metadata) = manifest.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("uid");
+        if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut)
+            && annotations.remove(PAUSE_ANNOTATION).is_some()
+            && annotations.is_empty()
+        {
+            metadata.remove("annotations");
+        }
     }
     let variables = manifest.pointer_mut("/spec/template/spec/containers/0/env");
     for variable in variables.and_then(Value::as_array_mut).into_iter().flatten() {

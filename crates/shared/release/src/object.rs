@@ -7,8 +7,6 @@ use serde_json::Value;
 
 pub(crate) const VOLUME: &str = "PersistentVolumeClaim";
 pub(crate) const FILE_KINDS: [&str; 2] = ["ConfigMap", "Secret"];
-/// In a workload.
-pub(crate) const HEALTHCHECK: &str = "/spec/template/spec/containers/0/readinessProbe";
 
 pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
@@ -94,7 +92,7 @@ pub fn is_live_pod(object: &Value) -> bool {
 }
 
 pub(crate) fn has_healthcheck(workload: &Value) -> bool {
-    workload.pointer(HEALTHCHECK).is_some()
+    workload.pointer("/spec/template/spec/containers/0/readinessProbe").is_some()
 }
 
 pub(crate) fn kind_of(value: &Value) -> Option<&'static Kind> {

@@ -10,9 +10,9 @@ use crate::diff::{replaces_pods, starts_over};
 use crate::engine::{Next, Round};
 use crate::explain::{Verdict, evidence, explain};
 use crate::health::{Health, Severity};
-use crate::object::{HEALTHCHECK, has_healthcheck, int, is_workload, printable, uid};
+use crate::object::{has_healthcheck, int, is_workload, printable, uid};
 use crate::plan::{Plan, find, is_applied};
-use crate::progress::{LineKind, MAX_ERRORS, Phase, Progress, Stage, State};
+use crate::progress::{LineKind, MAX_ERRORS, Phase, Stage, State};
 
 /// How long a [`Severity::Stuck`] problem may last.
 pub const STUCK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -69,8 +69,9 @@ impl State {
         self.problem_since.as_ref().is_some_and(|(since, _)| elapsed(*since, now) >= limit)
     }
 
-    fn is_hopeless(&self, unhealthy_after: Option<u32>, health: &Health<'_>, now: i64) -> bool {
-        let limit = match (health.worst().map(|one| one.severity), unhealthy_after) {
+    fn is_hopeless(&self, service: &Service, health: &Health<'_>, now: i64) -> bool {
+        let limit = match (health.worst().map(|one| one.severity), service.unhealthy_after_seconds)
+        {
             (Some(Severity::Fatal), _) => Duration::ZERO,
             (Some(Severity::Stuck), _) => STUCK_TIMEOUT,
             (Some(Severity::NotHealthy), Some(limit)) => {
@@ -200,7 +201,6 @@ impl<C: Cluster> Round<'_, C> {
     async fn observe(&mut self, service: &Service, plan: &Plan<'_>, live: &Live) {
         let (health, now, name) = (live.health(service), self.now, &service.name);
         let stored = live.find(&service.workload).filter(|_| !self.progress.is_undoing());
-        let (unhealthy_after, is_early) = (self.unhealthy_after(service), self.is_early(service));
         let state = self.progress.state(name);
         let verdict = Verdict::of(stored, state.generation);
         // First, because the earlier revision is about to be healthy again.
@@ -208,12 +208,8 @@ impl<C: Cluster> Round<'_, C> {
             let why = format!("service {name} failed. {why}{}", state.evidence);
             return self.fail(service, &why);
         }
-        if is_early {
-            state.problem_since = None;
-        }
         state.observe(service, &health, now);
-        let is_hopeless =
-            state.is_hopeless(unhealthy_after, &health, now) && verdict != Verdict::Watching;
+        let is_hopeless = state.is_hopeless(service, &health, now) && verdict != Verdict::Watching;
         for (kind, text) in state.news(service, &health, now) {
             self.progress.say(kind, &text);
         }
@@ -230,30 +226,6 @@ impl<C: Cluster> Round<'_, C> {
             };
             self.fail(service, &why);
         }
-    }
-
-    /// How long the service's healthcheck may fail. What ran before has no such limit of its own, and
-    /// its probe does not tell the start period, so the release's limit counts if it is longer.
-    fn unhealthy_after(&self, service: &Service) -> Option<u32> {
-        if !self.progress.is_undoing() {
-            return service.unhealthy_after_seconds;
-        }
-        let new = find(&self.spec.services, service.label());
-        let probe = service.workload.pointer(HEALTHCHECK)?;
-        let attempt = int(probe, "/periodSeconds").saturating_add(int(probe, "/timeoutSeconds"));
-        let attempts = u32::try_from(attempt.saturating_mul(int(probe, "/failureThreshold"))).ok();
-        attempts.max(new.and_then(|one| one.unhealthy_after_seconds))
-    }
-
-    /// Whether it has gone back ahead of a dependency, so that its problems are to be expected.
-    fn is_early(&self, service: &Service) -> bool {
-        let Progress { services, were_down, .. } = &*self.progress;
-        let is_returning = |name: &String| {
-            services.get(name).is_some_and(|one| one.phase == Phase::Applied && !one.healthy)
-                && !were_down.contains(name)
-        };
-        self.progress.is_undoing()
-            && service.dependencies.iter().any(|need| is_returning(&need.service))
     }
 
     /// After [`MIXED_TIMEOUT`], the remark that says so.

@@ -68,7 +68,7 @@ fn problems_become_failures_when_they_last() {
         let health = Health { problems, ..Health::default() };
         let failed_at = (0..1000_i64).find(|second| {
             state.observe(&db, &health, second * 1000);
-            state.is_hopeless(db.unhealthy_after_seconds, &health, second * 1000)
+            state.is_hopeless(&db, &health, second * 1000)
         });
         assert_eq!(failed_at, limit, "{severity:?}");
     }

@@ -7,7 +7,7 @@ use quorate_objects::own::release::Service;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Error, Live};
-use crate::diff::{is_superseded, replaces_pods};
+use crate::diff::{applicable, is_superseded, replaces_pods};
 use crate::engine::Round;
 use crate::migration::may_migrate;
 use crate::object::{
@@ -49,7 +49,8 @@ impl<'a, C: Cluster> Round<'a, C> {
             }
             let succeeds_another = match self.previous(new) {
                 Some(old) => {
-                    let pauses = annotation(&new.workload, PAUSE_ANNOTATION).is_some();
+                    // An older CLI does not say whether the file has `failure_action: pause`.
+                    let pauses = annotation(&new.workload, PAUSE_ANNOTATION) != Some("false");
                     replaces_pods(stored, &old.workload)
                         && (pauses || may_migrate(&old.workload, &new.workload))
                 }
@@ -73,7 +74,7 @@ impl<'a, C: Cluster> Round<'a, C> {
             match self.previous(new) {
                 _ if staying.contains(new.label()) => {}
                 Some(old)
-                    if old.workload == new.workload
+                    if applicable(&old.workload) == applicable(&new.workload)
                         && !self.progress.were_stopped.contains(&old.name) => {}
                 Some(old) => services.push(old),
                 None if is_job(&new.workload) => staying.extend([new.label()]),

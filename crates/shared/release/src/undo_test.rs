@@ -1,8 +1,9 @@
-use quorate_objects::own::release::Goal;
+use quorate_objects::compose::PAUSE_ANNOTATION;
+use quorate_objects::own::release::{Goal, Spec};
 use quorate_objects::rollback;
 use serde_json::json;
 
-use crate::testing::{Memory, Run};
+use crate::testing::{Memory, Run, spec};
 use crate::{Error, Outcome, rollback_spec, stopped};
 
 fn pair(web: &str, worker: &str) -> String {
@@ -106,6 +107,45 @@ fn a_changed_password_goes_back_everywhere_unless_the_service_pauses() {
     assert_eq!(run.progress.held, ["worker"]);
 }
 
+/// The release as the CLI of 0.4 writes it.
+fn of_older_cli(mut spec: Spec) -> Spec {
+    for service in &mut spec.services {
+        let annotations = service.workload.pointer_mut("/metadata/annotations");
+        if let Some(annotations) = annotations.and_then(|all| all.as_object_mut()) {
+            annotations.remove(PAUSE_ANNOTATION);
+        }
+    }
+    spec
+}
+
+#[test]
+fn a_release_of_an_older_cli_pauses() {
+    let cluster = Memory::with(&site("a", "a", "old"));
+    let mut run = cluster.begin(&site("a", "crash", "new"));
+    run.spec = of_older_cli(run.spec.clone());
+    run.ends(Outcome::PartlyUndone);
+    assert_eq!(run.progress.held, ["worker"]);
+}
+
+#[test]
+fn a_newer_cli_changes_nothing_that_an_older_one_deployed() {
+    for action in ["", ", deploy: {update_config: {failure_action: pause}}"] {
+        let file = |web| pair(web, &format!("a, volumes: ['v:/v']{action}"));
+        let cluster = Memory::default();
+        let mut old = spec(&file("a"));
+        for service in &mut old.services {
+            service.workload = crate::diff::applicable(&service.workload);
+            assert!(!service.workload.to_string().contains(PAUSE_ANNOTATION));
+        }
+        cluster.submit(old).ends(Outcome::Succeeded);
+        cluster.begin(&file("a")).ends(Outcome::Succeeded);
+        assert_eq!(cluster.world().writes, 0);
+        let mut run = cluster.begin(&file("crash"));
+        run.ends(Outcome::Undone);
+        assert!(run.progress.log.iter().all(|line| !line.text.contains("worker rolled back")));
+    }
+}
+
 #[test]
 fn a_held_service_is_reported_at_once_and_ends_the_wait_early() {
     let cluster = Memory::with(&site("a", "a", "old"));
@@ -119,21 +159,10 @@ fn a_held_service_is_reported_at_once_and_ends_the_wait_early() {
 }
 
 #[test]
-fn the_way_back_gives_up_on_a_healthcheck_as_the_way_forward_does() {
-    let cluster = Memory::with(&site("a", "a", "old"));
-    let mut run = turn_back(&cluster, &site("a", "crash", "new"), &[("web", 999)]);
-    let report = run.ends(Outcome::PartlyUndone);
-    assert!(report.contains("rolling back: service web has not passed its health"), "{report}");
-    assert!((1070..1080).contains(&cluster.world().seconds), "{report}");
-}
-
-#[test]
-fn the_way_back_allows_for_a_slow_dependency_and_a_start_period() {
-    let cluster = Memory::with(&site("a", "a", "old"));
-    turn_back(&cluster.copy(), &site("a", "crash", "new"), &[("worker", 100), ("web", 150)])
-        .ends(Outcome::Undone);
-    let patient = site("a", "crash", "new").replace("retries: 3", "retries: 3, start_period: 2m");
-    turn_back(&cluster, &patient, &[("web", 150)]).ends(Outcome::Undone);
+fn the_way_back_is_not_judged_by_the_failed_releases_start_period() {
+    let patient = site("a", "a", "old").replace("retries: 3", "retries: 3, start_period: 3m");
+    let cluster = Memory::with(&patient);
+    turn_back(&cluster, &site("a", "crash", "new"), &[("web", 150)]).ends(Outcome::Undone);
 }
 
 #[test]

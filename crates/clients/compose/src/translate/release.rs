@@ -1,6 +1,6 @@
 //! Describes translated services as a Release.
 
-use quorate_objects::compose::PROJECT_LABEL;
+use quorate_objects::compose::{PAUSE_ANNOTATION, PROJECT_LABEL};
 use quorate_objects::own::release::{Reference, Service, Spec};
 use quorate_objects::rollback;
 use serde_json::Value;
@@ -19,16 +19,22 @@ pub fn files<'a>(selected: &[&'a Workload]) -> Vec<&'a Value> {
 }
 
 /// A translated service, which names its Secrets and ConfigMaps instead of containing them.
-fn service_of(workload: &Workload) -> Service {
+fn service_of(project: &Project, workload: &Workload) -> Service {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let reference = |file: &Value| Reference {
         kind: text(&file["kind"]),
         name: text(&file["metadata"]["name"]),
     };
     let limit = workload.unhealthy_after;
+    let mut object = workload.object.clone();
+    // Either value is written, because a release of an older CLI has none, and pauses.
+    if object.pointer("/spec/template/spec/volumes").is_some() {
+        let pauses = project.services.get(&workload.service).is_none_or(|one| one.deploy.pauses);
+        object["metadata"]["annotations"][PAUSE_ANNOTATION] = pauses.to_string().into();
+    }
     Service {
         name: workload.service.clone(),
-        workload: workload.object.clone(),
+        workload: object,
         supporting: workload.supporting.iter().filter(|one| !is_file(one)).cloned().collect(),
         files: files(&[workload]).into_iter().map(reference).collect(),
         dependencies: workload.dependencies.clone(),
@@ -49,7 +55,7 @@ pub fn spec_of(project: &Project, application: &Application, selected: &[&Worklo
     let is_own = |one: &&Value| one["metadata"]["labels"][PROJECT_LABEL] == application.project;
     Spec {
         project: application.project.clone(),
-        services: selected.iter().copied().map(service_of).collect(),
+        services: selected.iter().map(|one| service_of(project, one)).collect(),
         shared: application.shared.iter().filter(is_own).cloned().collect(),
         keep: others.map(|name| service_label(name)).collect(),
         ..Spec::default()

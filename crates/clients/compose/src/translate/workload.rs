@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_objects::compose::{DEPENDS_ON_ANNOTATION, PAUSE_ANNOTATION, SPEC_HASH_ANNOTATION};
+use quorate_objects::compose::{DEPENDS_ON_ANNOTATION, SPEC_HASH_ANNOTATION};
 use quorate_objects::own::release::WaitFor;
 use quorate_objects::rollback;
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ pub(super) fn finish(
     #[rustfmt::skip]
     let Deploy {
         mode, replicas, labels, limits, reservations, placement, update_config, restart_policy,
-        rollback, pauses, endpoint_mode: _in_the_service, devices: _with_the_gpus,
+        rollback, pauses: _in_the_release, endpoint_mode: _in_the_service, devices: _with_the_gpus,
     } = deploy;
     let replicas = replicas.unwrap_or(1);
     b.resources(*limits, *reservations);
@@ -90,7 +90,6 @@ pub(super) fn finish(
     for (key, value) in [
         (SPEC_HASH_ANNOTATION, (kind == WorkloadKind::Job).then(|| names::hash(&spec.to_string()))),
         (rollback::ANNOTATION, rolls_back.then(|| "true".to_owned())),
-        (PAUSE_ANNOTATION, pauses.then(|| "true".to_owned())),
         (DEPENDS_ON_ANNOTATION, (!needs.is_empty()).then(|| needs.join(","))),
         (IMAGE_VOLUMES_ANNOTATION, volumes.map(record)),
         (IMAGE_CONFIG_ANNOTATION, context.image_config(&service.name).map(|one| one.encode())),
