@@ -47,21 +47,32 @@ pub(super) async fn traefik_follows_a_ca_rotation(cluster: &TestCluster) -> Resu
     Ok(())
 }
 
-/// Traefik cannot list Ingresses when its watches end, and passes its probes all the same.
-pub(super) async fn status_names_a_controller_with_stale_routes(
-    cluster: &TestCluster,
-) -> Result<()> {
-    const CODE: &str = "IngressRoutesStale";
+/// Each takes minutes.
+pub(super) fn slow_cases() -> Vec<Case> {
+    cases![a_watching_controller_gets_no_finding, status_names_a_controller_with_stale_routes]
+}
+
+const STALE: &str = "IngressRoutesStale";
+
+async fn stale_routes(cluster: &TestCluster) -> Result<String> {
+    let found = findings(cluster, STALE).await?;
+    ensure!(!found.is_empty(), "no finding");
+    Ok(found)
+}
+
+async fn a_watching_controller_gets_no_finding(cluster: &TestCluster) -> Result<()> {
     install(cluster).await?;
-    let is_named = async || {
-        let found = findings(cluster, CODE).await?;
-        ensure!(!found.is_empty(), "no finding");
-        Ok(found)
-    };
+    let is_named = async || stale_routes(cluster).await;
     // Longer than a controller may be without a watch.
     let healthy = wait_for("a false finding", Duration::from_secs(140), is_named).await;
     ensure!(healthy.is_err(), "{healthy:?}");
+    Ok(())
+}
 
+/// Traefik cannot list Ingresses when its watches end, and passes its probes all the same.
+async fn status_names_a_controller_with_stale_routes(cluster: &TestCluster) -> Result<()> {
+    install(cluster).await?;
+    let is_named = async || stale_routes(cluster).await;
     cluster.ok(&["delete", "clusterrolebinding", "traefik"]).await?;
     for master in ["m1", "m2", "m3"] {
         cluster.kill(master).await?;
@@ -72,7 +83,7 @@ pub(super) async fn status_names_a_controller_with_stale_routes(
     has(&found, &["its routes are stale", "quorate delete pod -n traefik traefik-"])?;
     cluster.ok(&["addon", "install", "traefik"]).await?;
     rollout(cluster, "restart").await?;
-    wait_no_finding(cluster, CODE).await
+    wait_no_finding(cluster, STALE).await
 }
 
 /// The lines of `status` with this code.

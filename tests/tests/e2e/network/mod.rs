@@ -15,7 +15,7 @@ use crate::suite::{self, own_machines};
 use anyhow::Result;
 use quorate_testkit::Options;
 
-use self::ingress::{status_names_a_controller_with_stale_routes, traefik_follows_a_ca_rotation};
+use self::ingress::traefik_follows_a_ca_rotation;
 use crate::masters::in_cluster::pods_leave_a_frozen_master;
 
 #[test]
@@ -41,7 +41,7 @@ fn ingress() -> Result<()> {
 fn stale_routes() -> Result<()> {
     suite::run(
         Options { masters: 3, nodes: 2, installed: true, ..Options::default() },
-        [cases![status_names_a_controller_with_stale_routes]],
+        [ingress::slow_cases()],
     )
 }
 
