@@ -16,6 +16,7 @@ pub fn boot_id() -> String {
 }
 
 /// Whether this process is in the cgroup of this systemd unit.
+#[cfg(target_os = "linux")]
 #[must_use]
 pub fn runs_in_unit(unit: &str) -> bool {
     system_file("/proc/self/cgroup").lines().any(|line| line.rsplit('/').next() == Some(unit))

@@ -23,7 +23,9 @@ pub use binary::installed_binary;
 #[cfg(target_os = "linux")]
 pub use binary::is_binary_replaced;
 pub use grpc::Dial;
-pub use identity::{boot_id, file_id, runs_in_unit, system_file};
+#[cfg(target_os = "linux")]
+pub use identity::runs_in_unit;
+pub use identity::{boot_id, file_id, system_file};
 pub use listener::{Accept, Bound, Listener};
 pub use stream::{Io, Stream};
 pub use thread::{
