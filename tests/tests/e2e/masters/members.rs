@@ -367,6 +367,14 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
                 let release = at(cluster, &master, &get).await?.json()?;
                 ensure!(release["status"]["number"] == 1, "{release}");
             }
+            if version >= 5 {
+                let get = ["get", "clusterconfig", "cluster", "-o", "json"];
+                let config = at(cluster, &master, &get).await?.json()?;
+                ensure!(config["spec"]["keepSecretsOnNodes"] == true, "{config}");
+                let get = ["get", "operation", "kept", "-n", "kube-system", "-o", "json"];
+                let reboot = at(cluster, &master, &get).await?.json()?;
+                ensure!(reboot["spec"]["machines"][0] == "missing", "{reboot}");
+            }
             let current = at(cluster, &master, &["version", "-o", "json"]).await?.json()?;
             ensure!(current["clusterVersion"] == version.max(4), "{current}");
             if version < 4 {
