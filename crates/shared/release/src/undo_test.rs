@@ -219,7 +219,7 @@ fn it_returns_to_what_ran_and_not_to_what_was_applied() {
 fn a_rollback_reruns_no_one_off_and_creates_no_volume() {
     let file = |image: &str| migrating(image, &format!("{image}, volumes: ['v:/v']"));
     let cluster = Memory::with(&file("a"));
-    let target = crate::contents(&crate::testing::spec(&file("a")), &cluster.running());
+    let target = crate::contents(&spec(&file("a")), &cluster.running());
     cluster.begin(&file("b")).ends(Outcome::Succeeded);
     let (spec, not_undone) = rollback_spec("app", &target, &cluster.running());
     assert_eq!(not_undone, ["worker"]);
