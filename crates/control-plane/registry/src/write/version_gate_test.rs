@@ -1,7 +1,6 @@
 use quorate_store::{MemoryStore, SERVING_VERSION};
 use serde_json::json;
 
-use super::*;
 use crate::RegistryOptions;
 use crate::testing::{Fixture, fixture};
 
