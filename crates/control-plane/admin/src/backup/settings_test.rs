@@ -155,8 +155,8 @@ async fn a_running_copy_is_reported_and_a_lost_cluster_is_not() {
     let objects = Arc::new(object_store::memory::InMemory::new());
     let bucket = Bucket::for_tests(objects.clone());
     backups.configure(Some(Remote::new(URL.into(), Ok(Bucket::for_tests(objects)), 1)));
-    let file = backups.create("manual").await.unwrap();
     for (year, is_shared) in [(2000, false), (2999, true)] {
+        let file = backups.create("manual").await.unwrap();
         let name = format!("{year}0101T000000.000Z_other_m1_r1_manual.snapshot");
         bucket.store(&file, &BackupName::parse(&name).unwrap(), false).await.unwrap();
         for _ in 0..3 {
