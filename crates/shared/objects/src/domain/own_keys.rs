@@ -127,7 +127,7 @@ pub static TABLE: &[Keys] = &[
     row(Annotation, Cli, PVC, "compose.quorate.dev/pinned-path", "The bind-mounted directory to whose node it pins services"),
     row(Annotation, Cli, PVC, "compose.quorate.dev/mount-path compose.quorate.dev/inherited", "An anonymous volume's path, and whether it was a pod's ephemeral volume"),
     row(Annotation, Cli, WORKLOADS, "compose.quorate.dev/depends-on", "The services that it depends on"),
-    row(Annotation, Cli, WORKLOADS, "compose.quorate.dev/pause-on-failure", "A failed deploy leaves it on its data, whatever has changed"),
+    row(Annotation, Cli, WORKLOADS, "compose.quorate.dev/pause-on-failure", "In a Release only: unless `false`, it keeps its new version if the deploy fails"),
     row(Annotation, Cli, WORKLOADS, "compose.quorate.dev/image-volumes compose.quorate.dev/pulled", "Its image's volumes, and the image that `compose pull` found"),
     row(Annotation, Cli, WORKLOADS, "compose.quorate.dev/image-source", "The source of its image; also a label of built images"),
     row(Annotation, Cli, WORKLOADS, "compose.quorate.dev/stopped", "Set by `compose stop`; also a node selector that matches nothing"),
