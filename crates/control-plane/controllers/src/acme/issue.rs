@@ -237,7 +237,7 @@ impl Issuance<'_> {
         Ok(certificate)
     }
 
-    async fn check_route(&self) -> Result<(), Failure> {
+    async fn check_route(&mut self) -> Result<(), Failure> {
         let registry = self.context.registry();
         let route = Route { registry, thumbprint: self.thumbprint, hosts: self.hosts };
         match route.check(self.addresses).await {
@@ -246,6 +246,13 @@ impl Issuance<'_> {
                 if self.progress.since.elapsed() >= UNREACHABLE_GRACE =>
             {
                 Ok(())
+            }
+            // By now the controller has loaded the solver, so the other hosts need not wait.
+            Err(RouteError::Broken(error)) if self.progress.since.elapsed() >= REPORT_AFTER => {
+                let broken = route.broken_hosts(self.addresses).await;
+                self.stored.ledger.suspects.record_route(self.hosts, &broken, now());
+                self.stored.save(self.context).await?;
+                Err(Failure::Transient(error))
             }
             Err(RouteError::Broken(error) | RouteError::Unreachable(error)) => {
                 Err(Failure::Transient(error))

@@ -60,6 +60,22 @@ impl Route<'_> {
         verdict
     }
 
+    /// The hosts for which the controller gives a wrong answer.
+    pub async fn broken_hosts(&self, addresses: &[String]) -> BTreeSet<String> {
+        let mut checks = Vec::new();
+        for host in self.hosts {
+            checks.push(self.broken_host(host, addresses));
+        }
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    async fn broken_host(&self, host: &str, addresses: &[String]) -> Option<String> {
+        let hosts = BTreeSet::from([host.to_owned()]);
+        let route = Route { registry: self.registry, thumbprint: self.thumbprint, hosts: &hosts };
+        let result = route.check(addresses).await;
+        matches!(result, Err(RouteError::Broken(_))).then(|| host.to_owned())
+    }
+
     async fn check_address(&self, address: &str) -> Result<(), RouteError> {
         let unreachable = |cause: String| {
             RouteError::Unreachable(format!(

@@ -1,12 +1,13 @@
-//! The hosts that the CA has refused, and the choice of hosts for the next order. An order fails as a
-//! whole, so those hosts are left out until the others have their certificate.
+//! The hosts that the CA has refused or that fail the route check, and the choice of hosts for the next
+//! order. An order fails as a whole, so those hosts are left out until the others have their certificate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_pki::SiteCertificate;
 use serde::{Deserialize, Serialize};
 
-const DAY: i64 = 24 * 60 * 60;
+const HOUR: i64 = 60 * 60;
+const DAY: i64 = 24 * HOUR;
 /// A host that has not been tried for this long is forgotten.
 const RETENTION: i64 = 2 * DAY;
 
@@ -33,6 +34,14 @@ impl Suspects {
             } else {
                 self.0.remove(host);
             }
+        }
+    }
+
+    /// Records a failed route check. If all hosts are `broken`, the controller is at fault.
+    pub fn record_route(&mut self, hosts: &BTreeSet<String>, broken: &BTreeSet<String>, now: i64) {
+        if !broken.is_empty() && broken != hosts {
+            // In whole hours, so that the frequent checks do not each rewrite the ledger.
+            self.record(hosts, broken, now - now % HOUR);
         }
     }
 

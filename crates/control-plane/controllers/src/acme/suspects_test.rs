@@ -52,3 +52,15 @@ fn a_host_that_turns_bad_is_dropped_late() {
 fn a_new_host_waits_a_day_for_one_that_has_turned_bad() {
     assert_eq!(simulate("a b", "a b c", |_| "b"), ["1: a c", "61: a c"]);
 }
+
+#[test]
+fn a_host_without_a_route_is_left_out_unless_none_has_one() {
+    for (broken, wanted) in [("b", "a"), ("a b", "a b"), ("", "a b")] {
+        let mut suspects = Suspects::default();
+        suspects.record_route(&set("a b"), &set(broken), DAY + 1);
+        let stored = serde_json::to_string(&suspects).unwrap();
+        suspects.record_route(&set("a b"), &set(broken), DAY + 31);
+        assert_eq!(serde_json::to_string(&suspects).unwrap(), stored);
+        assert_eq!(suspects.choose(&set("a b"), None, true, DAY + 31), set(wanted));
+    }
+}
