@@ -9,6 +9,8 @@ use super::obstacle::{self, Outlook, statuses};
 use super::{FAILING_SECONDS, STARTING_SECONDS, STUCK_SECONDS, about, codes, has_lasted};
 use crate::model::{Finding, Subject};
 
+/// The label of the pods with which `compose up` inspects images. They never become ready.
+const PROBE_LABEL: &str = "compose.quorate.dev/image-probe";
 const CRASH_RESTARTS: i32 = 3;
 /// A run of this length is no part of a crash loop. The agent resets its back-off after it.
 const LONG_RUN_SECONDS: i64 = 600;
@@ -21,8 +23,11 @@ const WARM_UP_SECONDS: i64 = 120;
 /// the others until they change.
 #[must_use]
 pub fn needs_pod(object: &Pod) -> bool {
-    // An operation reports the failures of its own pods.
-    if volume_access::operation_of(object.metadata.labels.as_ref()).is_some() {
+    // An operation and `compose up` report the failures of their own pods.
+    let labels = object.metadata.labels.as_ref();
+    if volume_access::operation_of(labels).is_some()
+        || labels.is_some_and(|all| all.contains_key(PROBE_LABEL))
+    {
         return false;
     }
     if !pod::is_active(object) {

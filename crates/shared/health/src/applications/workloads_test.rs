@@ -95,6 +95,15 @@ fn a_failure_that_lasts_is_reported_for_the_workload() {
 }
 
 #[test]
+fn the_image_probe_of_an_interrupted_deploy_is_no_workload() {
+    let mut probe = pod("up", 700, waiting("ProbeAnswered"));
+    probe["metadata"]["ownerReferences"] = json!([]);
+    assert!(judged(2, [probe.clone()]).contains("WorkloadDown"));
+    probe["metadata"]["labels"] = json!({"compose.quorate.dev/image-probe": "shop"});
+    assert_eq!(judged(2, [probe]), "");
+}
+
+#[test]
 fn a_crash_loop_is_one_finding_in_each_of_its_phases() {
     let ready = |ran: i64, runs: i64| {
         let mut pod = restarted("up", ran, running(runs));
