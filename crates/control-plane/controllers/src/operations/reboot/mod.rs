@@ -190,10 +190,27 @@ impl Reboot {
             return Err("run `reboot` there, because it has no agent".to_owned());
         }
         Box::pin(budgets::make_room(run, name)).await?;
+        self.record_workloads(name)?;
         let request = Request::Reboot { boot_id: boot.to_owned() };
         (rollout.machines.ask)(machine.contact(), request).await?;
         run.note(format!("rebooting {name}"));
         Ok(())
+    }
+
+    /// Adds what a deploy or a move has started during the wait. Succeeds once that is stored.
+    fn record_workloads(&self, name: &str) -> Result<(), String> {
+        let run = &self.rollout.run;
+        let mut known = run.status().workloads;
+        for now in workloads::on(run.context(), name) {
+            match known.iter().position(|it| it.name == now.name) {
+                Some(index) => known[index].ready = known[index].ready.max(now.ready),
+                None => known.push(now),
+            }
+        }
+        let stored = run.context().get::<Operation>(run.namespace(), run.operation.name());
+        let is_stored = stored.is_some_and(|it| it.status.workloads == known);
+        run.set(|status| status.workloads = known);
+        if is_stored { Ok(()) } else { Err("recording its workloads".to_owned()) }
     }
 
     /// Checks that no drill runs, and no operation that the reboot would break.

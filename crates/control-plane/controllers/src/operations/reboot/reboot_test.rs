@@ -219,6 +219,20 @@ async fn it_waits_for_a_spare_master_and_the_end_of_a_drill() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_workload_that_starts_during_the_wait_is_recorded() {
+    let rig = Rig::new(1, World { has_drill: true, stays_down: "n1", ..World::default() }).await;
+    let _leader = rig.lead();
+    rig.request(only("n1")).await;
+    rig.waits_because("a drill").await;
+    rig.cluster.create(deployment("web", 2, "a")).await;
+    rig.cluster.until("both are ready", |c| c.ready() == 2).await;
+    rig.world.lock().has_drill = false;
+    rig.cluster.until("n1 reboots", |_| !rig.rebooted().is_empty()).await;
+    let expected = Workload { name: "default/deployment/web".into(), ready: 2 };
+    assert_eq!(rig.status().workloads, [expected]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_machine_without_an_agent_is_named_and_waited_for() {
     let rig = Rig::new(2, World::default()).await;
     let _leader = rig.lead();
