@@ -300,6 +300,8 @@ def reboot(service: Service) -> None:
     def boot_ids() -> set[str]:
         return {service.lab.sh(node, "cat /proc/sys/kernel/random/boot_id") for node in cluster.nodes}
 
+    # The command refuses a cluster that still recovers from the previous step.
+    cluster.wait_healthy()
     before = boot_ids()
     cluster.workstation("quorate reboot --all --yes", timeout=TIMEOUT * len(cluster.nodes))
     expect(before.isdisjoint(boot_ids()), "a machine was not rebooted")
