@@ -13,7 +13,9 @@ use quorate_client::{
     WriteOptions,
 };
 use quorate_compose::translate::{Workload, namespace_name, project_label};
-use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION};
+use quorate_objects::compose::{
+    PROBE_LABEL, PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION,
+};
 pub use quorate_objects::own::release::WORKLOAD_KINDS;
 use quorate_objects::{Kind, time};
 pub use quorate_release::object::{annotation, label, reference};
@@ -27,8 +29,6 @@ const MAX_ATTEMPTS: usize = 3;
 /// How long an object that is being deleted may keep its successor waiting.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The label of the pods that inspect a project's images; its value is that of the project label.
-pub const PROBE_LABEL: &str = "compose.quorate.dev/image-probe";
 /// The label that the pods of `compose run` have in place of the service label, so that no Service
 /// or controller selects them.
 pub const ONE_OFF_LABEL: &str = "compose.quorate.dev/one-off";

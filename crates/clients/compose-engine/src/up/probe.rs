@@ -8,13 +8,14 @@ use std::time::Duration;
 use quorate_cli::json::{condition, list, text};
 use quorate_client::Object;
 use quorate_compose::translate::Workload;
+use quorate_objects::compose::PROBE_LABEL;
 use quorate_release::health::main_status;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::data::State;
 use crate::claims::{is_lost, node_name};
-use crate::deployed::{Deployed, POLL_INTERVAL, PROBE_LABEL, has_ended, random_suffix, service_of};
+use crate::deployed::{Deployed, POLL_INTERVAL, has_ended, random_suffix, service_of};
 use crate::docker::digest_in;
 use crate::error::ProbeError;
 use crate::printable;

@@ -3,14 +3,13 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_objects::compose::PROBE_LABEL;
 use quorate_objects::{fencing, pod, volume_access};
 
 use super::obstacle::{self, Outlook, statuses};
 use super::{FAILING_SECONDS, STARTING_SECONDS, STUCK_SECONDS, about, codes, has_lasted};
 use crate::model::{Finding, Subject};
 
-/// The label of the pods with which `compose up` inspects images. They never become ready.
-const PROBE_LABEL: &str = "compose.quorate.dev/image-probe";
 const CRASH_RESTARTS: i32 = 3;
 /// A run of this length is no part of a crash loop. The agent resets its back-off after it.
 const LONG_RUN_SECONDS: i64 = 600;

@@ -27,6 +27,9 @@ pub const HOSTS_ANNOTATION: &str = "compose.quorate.dev/hosts";
 /// The annotation of a pod template that holds the ID of an image that its name does not pin.
 pub const IMAGE_ID_ANNOTATION: &str = "compose.quorate.dev/image-id";
 
+/// The label of the pods that inspect a project's images; its value is that of the project label.
+pub const PROBE_LABEL: &str = "compose.quorate.dev/image-probe";
+
 /// In a Release, `false` lets a workload with a volume go back after a failed deploy. It is absent
 /// in the Releases of 0.4, which counts as `true`. The stored workload never has it.
 pub const PAUSE_ANNOTATION: &str = "compose.quorate.dev/pause-on-failure";
