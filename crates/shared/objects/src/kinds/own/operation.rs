@@ -98,7 +98,7 @@ pub struct Status {
     /// Reboot: the machines that are not done yet, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<String>,
-    /// Reboot: the workloads on the machine when its turn began.
+    /// Reboot: the workloads that the machine ran before it went down.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub workloads: Vec<Workload>,
 }
