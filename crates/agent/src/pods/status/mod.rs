@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::node;
-use quorate_objects::pod::{is_terminal, qos_class};
+use quorate_objects::pod::{INTERRUPTED, is_terminal, qos_class};
 use quorate_runtime::{ContainerInfo, Role};
 
 use super::context::CONTAINER_CREATING;
@@ -295,13 +295,12 @@ fn waiting_for(
 
 fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) -> ContainerState {
     let kill = input.memory.kills.get(&record.id);
-    let has_sandbox = |id: &str| input.records.iter().any(|r| r.id == id && !r.ended());
     if kill == Some(&Kill::Shutdown) && input.memory.sandbox.is_none() {
         let message = "stopped for a node shutdown; starts again afterwards";
         return waiting(node::SHUTDOWN, Some(message.to_owned()));
     }
     // The container lost its sandbox, and restarts without backoff once there is a new one.
-    if !record.start_failed() && !record.sandbox.is_empty() && !has_sandbox(&record.sandbox) {
+    if !record.start_failed() && has_lost_sandbox(input, record) {
         return not_begun(input, true);
     }
     if kill == Some(&Kill::SpecChanged) {
@@ -323,6 +322,20 @@ fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) ->
     waiting(CRASH_LOOP, Some(message))
 }
 
+fn has_lost_sandbox(input: &Input<'_>, record: &ContainerInfo) -> bool {
+    !record.sandbox.is_empty() && input.records.iter().all(|r| r.id != record.sandbox || r.ended())
+}
+
+/// Whether the container went down with its node or its sandbox, in a pod that goes on.
+fn was_interrupted(input: &Input<'_>, record: &ContainerInfo) -> bool {
+    let is_external = match input.memory.kills.get(&record.id) {
+        Some(kill) => *kill == Kill::Shutdown,
+        // SIGKILL, SIGTERM, and Docker's code for a container that it finds dead when it starts.
+        None => matches!(record.exit_code, 137 | 143 | 255) && has_lost_sandbox(input, record),
+    };
+    is_external && !is_over(input.pod, input.records, input.memory)
+}
+
 fn terminated(input: &Input<'_>, record: &ContainerInfo) -> ContainerState {
     let said = || input.memory.messages.get(&record.id).filter(|said| !said.is_empty()).cloned();
     let error = Some(&record.error).filter(|error| !error.is_empty()).cloned();
@@ -332,6 +345,8 @@ fn terminated(input: &Input<'_>, record: &ContainerInfo) -> ContainerState {
         STATUS_UNKNOWN
     } else if record.oom_killed {
         "OOMKilled"
+    } else if was_interrupted(input, record) {
+        INTERRUPTED
     } else if record.exit_code == 0 {
         "Completed"
     } else {

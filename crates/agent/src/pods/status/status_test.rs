@@ -292,3 +292,24 @@ fn ready_to_start_follows_sandbox() {
     records[0].state = RunState::Exited;
     assert_eq!(value(&records[..1]), "False", "the sandbox is lost");
 }
+
+#[test]
+fn an_exit_with_the_node_is_interrupted() {
+    for (code, kill, sandbox, word) in [
+        (143, Some(Kill::Shutdown), "live", INTERRUPTED),
+        (0, Some(Kill::Shutdown), "lost", INTERRUPTED),
+        (255, None, "lost", INTERRUPTED),
+        (255, None, "live", "Error"),
+        (1, None, "lost", "Error"),
+        (143, Some(Kill::Unhealthy), "lost", "Error"),
+    ] {
+        let live = ContainerInfo { id: "live".into(), ..record("p", Role::Sandbox, "", 1) };
+        let ended = ContainerInfo { sandbox: sandbox.into(), ..exited(Role::App, "a", 0, code) };
+        let mut memory = WorkerState::default();
+        memory.kills.extend(kill.map(|kill| (ended.id.clone(), kill)));
+        let records = [live, ended, record("p", Role::App, "a", 1)];
+        let status = status(&pod("p", "Always", &["a"]), &records, &memory, now());
+        let container = &status.container_statuses.unwrap()[0];
+        assert_eq!(reason(container.last_state.as_ref()), word, "{code} {kill:?} {sandbox}");
+    }
+}

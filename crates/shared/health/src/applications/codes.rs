@@ -24,7 +24,7 @@ define_codes! {
     CONTAINER_CRASHING("ContainerCrashing", Critical) {
         meaning: "A container has restarted at least 3 times, and its last run took less than 10 \
                   minutes. It is over once the container has run twice as long, and at least 30 \
-                  seconds.",
+                  seconds. A run that ended with its machine (reason `Interrupted`) is no crash.",
         remedy: "see `quorate logs --previous POD`",
     }
 

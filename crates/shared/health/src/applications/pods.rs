@@ -102,6 +102,13 @@ fn crash<'a>(
     now: Timestamp,
 ) -> Option<&'a ContainerStateTerminated> {
     let (state, exit) = (status.state.as_ref()?, obstacle::last_exit(status)?);
+    // An init container that has completed runs again after each reboot.
+    let mut inits = object.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let has_completed =
+        exit.exit_code == 0 && inits.any(|it| it.name == status.name && !pod::is_sidecar(it));
+    if has_completed || exit.reason.as_deref() == Some(pod::INTERRUPTED) {
+        return None;
+    }
     let times = exit.started_at.as_ref().zip(exit.finished_at.as_ref());
     let times = times.filter(|_| exit.reason.as_deref() != Some("StartError"));
     let ran = times.map_or(0, |(start, end)| end.0.as_second() - start.0.as_second());

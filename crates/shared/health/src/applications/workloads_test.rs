@@ -117,6 +117,26 @@ fn a_crash_loop_is_one_finding_in_each_of_its_phases() {
 }
 
 #[test]
+fn restarts_with_the_machine_are_no_crash_loop() {
+    for (reason, code, is_init, crashes) in [
+        ("Interrupted", 143, false, false),
+        ("Error", 143, false, true),
+        ("Completed", 0, true, false),
+        ("Error", 1, true, true),
+    ] {
+        let mut pod = restarted("up", 100, running(5));
+        let status = &mut pod["status"]["containerStatuses"][0];
+        status["name"] = json!("a");
+        status["lastState"]["terminated"]["reason"] = json!(reason);
+        status["lastState"]["terminated"]["exitCode"] = json!(code);
+        if is_init {
+            pod["spec"]["initContainers"] = json!([{"name": "a"}]);
+        }
+        assert_eq!(judged(2, [pod]) == "ContainerCrashing web", crashes, "{reason} {code}");
+    }
+}
+
+#[test]
 fn a_dead_node_explains_its_pods_and_their_blocked_replacements() {
     let lost = || restarted("down", 1, waiting("CrashLoopBackOff"));
     assert_eq!(judged(1, [lost()]), "WorkloadDegraded web down");

@@ -55,6 +55,8 @@ impl Resources {
 
 /// `status.reason` of a pod that its node refused because another pod holds one of its host ports.
 pub const PORTS_TAKEN: &str = "NodePorts";
+/// Reason of a container's exit that a node shutdown, a power cut or the loss of its sandbox caused.
+pub const INTERRUPTED: &str = "Interrupted";
 
 /// The pod's phase; `Pending` when there is none.
 #[must_use]
