@@ -101,9 +101,9 @@ pub enum AdminCommand {
     Upgrade(cluster::upgrade::Upgrade),
     /// Reboot machines one at a time, as after a kernel update
     ///
-    /// Shows what would be down, and asks. Each machine waits for a healthy cluster and its
-    /// PodDisruptionBudgets, and the first that does not return stops the reboot. The masters continue
-    /// if this command ends with its machine.
+    /// Refuses to start unless the cluster is healthy. Shows what would be down, and asks. Each machine
+    /// then waits for its PodDisruptionBudgets and until the cluster is healthy again, and the first
+    /// that does not return stops the reboot. The masters continue if this command ends with its machine.
     Reboot(cluster::reboot::Reboot),
 }
 

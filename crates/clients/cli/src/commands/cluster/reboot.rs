@@ -28,7 +28,7 @@ pub struct Reboot {
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
-    /// How long each machine may wait until it is safe to reboot, and then take to be as before
+    /// Once started, how long each machine may wait until it is safe to reboot, and then take to be as before
     #[arg(long, default_value = "20m", value_name = "DURATION", value_parser = duration::parse)]
     timeout: Duration,
 }
