@@ -196,12 +196,17 @@ impl Typed for Operation {
         let or_none = |text: String| if text.is_empty() { "<none>".to_owned() } else { text };
         let texts = [&status.step_error, &status.error, &status.message];
         let message = texts.into_iter().find_map(Option::as_deref).unwrap_or_default();
+        let note = match self.spec.work {
+            Work::Reboot(Reboot { dry_run: Some(true), .. })
+            | Work::MoveVolumes(Move { dry_run: Some(true), .. }) => Some("(dry run)"),
+            _ => None,
+        };
         vec![
             self.type_name(),
             or_none(self.spec.work.claims().join(",")),
             format!("{:?}", status.phase),
             or_none(status.step.clone().unwrap_or_default()),
-            message.split_whitespace().collect::<Vec<_>>().join(" "),
+            note.into_iter().chain(message.split_whitespace()).collect::<Vec<_>>().join(" "),
         ]
     }
 }

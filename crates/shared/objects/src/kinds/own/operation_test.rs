@@ -73,3 +73,13 @@ fn an_update_can_only_cancel() {
     assert_eq!(wrong_update(with("a", false), with("a", true)).len(), 1);
     assert_eq!(wrong_update(with("b", false), with("a", false)).len(), 1);
 }
+
+#[test]
+fn the_table_marks_a_dry_run() {
+    for (dry_run, message) in [(Some(true), "(dry run)"), (None, "")] {
+        let work = super::Work::Reboot(super::Reboot { dry_run, ..Default::default() });
+        let cells =
+            crate::kind::Typed::cells(&Operation::new("a", work), jiff::Timestamp::UNIX_EPOCH);
+        assert_eq!(cells.last().unwrap(), message);
+    }
+}
