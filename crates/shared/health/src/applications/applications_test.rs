@@ -171,6 +171,27 @@ fn a_failure_that_a_command_has_shown_is_not_repeated() {
 }
 
 #[test]
+fn a_later_reboot_of_the_rest_ends_the_failure() {
+    for (left, machines, dry_run, age, wanted) in [
+        (json!(["m1", "m2", "m3"]), json!(["m2", "m3"]), false, 5, ""),
+        (json!(["m1", "m2", "m3"]), json!(["m2"]), false, 5, "OperationFailed a"),
+        (json!(["m1"]), json!(["m1"]), false, 5, ""),
+        (json!(["m1"]), json!(["m2"]), false, 5, "OperationFailed a"),
+        (json!(["m1"]), json!(["m1"]), true, 5, "OperationFailed a"),
+        (json!(["m1"]), json!(["m1"]), false, 99, "OperationFailed a"),
+    ] {
+        let failed = json!({"phase": "Failed", "machines": left, "completionTime": ago(50)});
+        let spec = json!({"type": "Reboot", "machines": machines, "dryRun": dry_run});
+        let status = json!({"phase": "Succeeded", "startTime": ago(age)});
+        let operations = listed([
+            json!({"metadata": {"name": "a"}, "status": failed}),
+            json!({"metadata": {"name": "b"}, "spec": spec, "status": status}),
+        ]);
+        assert_eq!(brief(&Observations { operations, ..cluster() }), wanted, "{left} {spec} {age}");
+    }
+}
+
+#[test]
 fn only_the_last_finished_run_of_a_cron_job_counts() {
     let judged = |runs: [(i64, &str); 2]| {
         let jobs = listed(runs.map(|(age, outcome)| {

@@ -193,7 +193,8 @@ define_codes! {
     }
 
     OPERATION_FAILED("OperationFailed", Warning) {
-        meaning: "A reboot has stopped, or an operation from a manifest has failed and was undone.",
+        meaning: "A reboot has stopped, or an operation from a manifest has failed and was undone. \
+                  For a reboot, it is over once later ones have taken the remaining machines.",
         remedy: "see `quorate get operations -A`, and delete the failed ones",
     }
 

@@ -44,7 +44,7 @@ pub fn findings(observed: &Observations) -> Vec<Finding> {
     found.extend(certificates::findings(observed));
     found.extend(ingresses::findings(observed));
     found.extend(observed.images.known().into_iter().flat_map(images::findings));
-    found.extend(items(&observed.operations).filter_map(operations::finding));
+    found.extend(items(&observed.operations).filter_map(|one| operations::finding(one, observed)));
     found.extend(operations::incomplete_deploys(observed));
     found.extend(not_observed(observed));
     found

@@ -1,17 +1,20 @@
 //! Operations that are stuck or have failed.
 
-use quorate_objects::own::operation::{Operation, Phase};
+use quorate_objects::own::operation::{Operation, Phase, Work};
 
 use super::{about, codes, items};
 use crate::model::{Finding, Observations, Subject};
 
-pub(super) fn finding(operation: &Operation) -> Option<Finding> {
+pub(super) fn finding(operation: &Operation, observed: &Observations) -> Option<Finding> {
     let status = &operation.status;
     // A command shows the failure of its own operation, whose name is generated. But `quorate reboot`
     // may have ended with its machine.
     let is_unseen = status.phase == Phase::Failed
         && (operation.metadata.generate_name.is_none() || !status.machines.is_empty());
     let (code, text) = if is_unseen {
+        if is_reboot_completed(operation, observed) {
+            return None;
+        }
         let why = status.error.as_deref().unwrap_or_default();
         (&codes::OPERATION_FAILED, format!("has failed: {why}"))
     } else {
@@ -20,16 +23,40 @@ pub(super) fn finding(operation: &Operation) -> Option<Finding> {
     Some(about(code, &Subject::of(operation), &text))
 }
 
+/// Whether later reboots have taken the machines that the error of `failed` names as the rest, or
+/// else the one at which it stopped.
+fn is_reboot_completed(failed: &Operation, observed: &Observations) -> bool {
+    let is_rebooted = |name: &String| {
+        items(&observed.operations).any(|one| {
+            let Work::Reboot(spec) = &one.spec.work else { return false };
+            let is_selected =
+                spec.all == Some(true) || spec.machines.iter().flatten().any(|it| it == name);
+            is_selected
+                && spec.required != Some(true)
+                && one.spec.work.reboots()
+                && succeeded_after(one, failed)
+        })
+    };
+    match failed.status.machines.as_slice() {
+        [] => false,
+        [last] => is_rebooted(last),
+        [_, rest @ ..] => rest.iter().all(is_rebooted),
+    }
+}
+
+fn succeeded_after(later: &Operation, failed: &Operation) -> bool {
+    let times = later.status.start_time.as_ref().zip(failed.status.completion_time.as_ref());
+    later.status.phase == Phase::Succeeded && times.is_some_and(|(start, end)| start.0 >= end.0)
+}
+
 /// The deploys that have left their project between two releases, until a later one succeeds.
 pub(super) fn incomplete_deploys(observed: &Observations) -> Vec<Finding> {
     let all = || items(&observed.operations);
     let finding = |failed: &Operation| {
-        let (project, status) = (failed.spec.work.project()?, &failed.status);
+        let project = failed.spec.work.project()?;
         let is_repaired = all().any(|one| {
-            let times = one.status.start_time.as_ref().zip(status.completion_time.as_ref());
             (one.namespace(), &one.spec.work) == (failed.namespace(), &failed.spec.work)
-                && one.status.phase == Phase::Succeeded
-                && times.is_some_and(|(start, end)| start.0 >= end.0)
+                && succeeded_after(one, failed)
         });
         (!is_repaired).then(|| incomplete(failed, project))
     };

@@ -263,7 +263,7 @@ fn stopped(why: &str, rest: &[String]) -> StepError {
         }
         _ => "The operation's status.machines lists the machines that are left.".to_owned(),
     };
-    StepError::Failed(format!("the reboot has stopped: {why}\n{remedy}"))
+    StepError::Failed(format!("the reboot has stopped: {}.\n{remedy}", why.trim_end_matches('.')))
 }
 
 #[cfg(test)]
