@@ -82,7 +82,11 @@ async fn list(context: &Context, as_json: bool) -> Result<()> {
         let answer = match answer {
             Ok(answer) => answer,
             Err(error) => {
-                problems.push(format!("cannot list the backups of {}: {error}", master.name));
+                problems.push(format!(
+                    "cannot list the backups of {}: {}",
+                    master.name,
+                    error.brief()
+                ));
                 continue;
             }
         };
@@ -94,7 +98,9 @@ async fn list(context: &Context, as_json: bool) -> Result<()> {
         match list_on(master, true).await {
             Ok(answer) if answer.s3_error.is_empty() => backups.extend(answer.uploaded),
             Ok(answer) => problems.push(answer.s3_error),
-            Err(error) => problems.push(format!("cannot list the backups in S3: {error}")),
+            Err(error) => {
+                problems.push(format!("cannot list the backups in S3: {}", error.brief()))
+            }
         }
     }
     if none_answered {
@@ -132,7 +138,7 @@ async fn now(context: &Context) -> Result<()> {
             Ok(answers) => answers,
             Err(error) => {
                 let remedy = super::members::standby_remedy(&master);
-                problems.push(format!("{name} made none: {error}{remedy}"));
+                problems.push(format!("{name} made none: {}{remedy}", error.brief()));
                 continue;
             }
         };

@@ -124,11 +124,12 @@ async fn test_everywhere(
                 Code::Unimplemented => failures.push(format!(
                     "{name} runs an older release; upgrade it, and run `quorate upgrade finalize`"
                 )),
-                _ => failures.push(format!("{name}: {error}")),
+                _ => failures.push(format!("{name}: {}", error.brief())),
             },
             Err(error) => eprintln!(
-                "Warning: {name} was not tested: {error}. It gets the destination when it returns; \
-                 test it then with `quorate backup now`."
+                "Warning: {name} was not tested: {}. It gets the destination when it returns; \
+                 test it then with `quorate backup now`.",
+                error.brief()
             ),
         }
     }

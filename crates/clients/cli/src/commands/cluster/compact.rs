@@ -47,7 +47,7 @@ impl Compact {
                 }
                 Ok(Err(reason)) => problems.push(format!("{name} was not compacted: {reason}")),
                 Err(error) => {
-                    problems.push(format!("{name} was not compacted: {}{remedy}", error.message))
+                    problems.push(format!("{name} was not compacted: {}{remedy}", error.brief()))
                 }
             }
         }

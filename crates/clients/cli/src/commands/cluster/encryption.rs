@@ -59,7 +59,7 @@ async fn status(client: &Client) -> Result<()> {
             }
             Err(error) => {
                 let remedy = super::members::standby_remedy(&member);
-                problems.push(format!("{name}: {}{remedy}", error.message));
+                problems.push(format!("{name}: {}{remedy}", error.brief()));
             }
         }
     }
