@@ -88,7 +88,7 @@ fn newest_of_each_cluster(sorted: Vec<Stored>) -> Vec<BackupName> {
 async fn receive(bucket: &Bucket, name: &str, mut file: File, path: &Path) -> Result<u64, String> {
     let (mut chunks, mut bytes) = (bucket.read(name).await?, 0);
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|error| bucket.failed("read from", &error))?;
+        let chunk = chunk.map_err(|error| bucket.request_failed("read from", &error))?;
         bytes += chunk.len() as u64;
         file.write_all(&chunk).await.map_err(|error| unwritable(path, &error))?;
     }

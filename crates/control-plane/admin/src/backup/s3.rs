@@ -121,7 +121,7 @@ impl Bucket {
         let listed = tokio::time::timeout(LIST_TIMEOUT, list).await;
         let listed = listed.map_err(|_| self.failed("list", &"the request timed out"))?;
         let mut all = Vec::new();
-        for object in listed.map_err(|error| self.failed("list", &error))?.objects {
+        for object in listed.map_err(|error| self.request_failed("list", &error))?.objects {
             if let Some(name) = object.location.filename().and_then(BackupName::parse) {
                 all.push(Stored { name, bytes: object.size });
             }
@@ -144,7 +144,7 @@ impl Bucket {
         if !is_present {
             let (path, options) = (self.path_of(&key), PutMultipartOptions::default());
             let begun = self.objects.put_multipart_opts(&path, options).await;
-            upload = Some(begun.map_err(|error| self.failed("write to", &error))?);
+            upload = Some(begun.map_err(|error| self.request_failed("write to", &error))?);
         }
         let sent = self.send(file, path, &mut upload).await;
         if sent.is_err()
@@ -156,7 +156,7 @@ impl Bucket {
         let (expected, bytes) = sent?;
         let (mut chunks, mut found) = (self.read(&key).await?, Context::new(&SHA256));
         while let Some(chunk) = chunks.next().await {
-            found.update(&chunk.map_err(|error| self.failed("read from", &error))?);
+            found.update(&chunk.map_err(|error| self.request_failed("read from", &error))?);
         }
         if found.finish().as_ref() != expected.finish().as_ref() {
             self.delete(&key).await?;
@@ -176,13 +176,13 @@ impl Bucket {
             upload.put_part(Bytes::from_static(CONTENT).into()).await?;
             upload.complete().await
         };
-        write.await.map_err(|error| self.failed("write to", &error))?;
+        write.await.map_err(|error| self.request_failed("write to", &error))?;
         let read = async {
             let (mut chunks, mut found) = (self.read(name).await?, Vec::new());
             while found.len() <= CONTENT.len()
                 && let Some(chunk) = chunks.next().await
             {
-                found.extend(chunk.map_err(|error| self.failed("read from", &error))?);
+                found.extend(chunk.map_err(|error| self.request_failed("read from", &error))?);
             }
             if found == CONTENT { Ok(()) } else { Err(self.failed("read from", &"wrong content")) }
         };
@@ -208,11 +208,11 @@ impl Bucket {
             bytes += part.len() as u64;
             if let Some(upload) = upload {
                 let put = upload.put_part(part.into()).await;
-                put.map_err(|error| self.failed("write to", &error))?;
+                put.map_err(|error| self.request_failed("write to", &error))?;
             }
         }
         if let Some(upload) = upload {
-            upload.complete().await.map_err(|error| self.failed("write to", &error))?;
+            upload.complete().await.map_err(|error| self.request_failed("write to", &error))?;
         }
         Ok((hash, bytes))
     }
@@ -227,15 +227,25 @@ impl Bucket {
             Err(object_store::Error::NotFound { .. }) => {
                 Err(format!("{} does not exist", self.url_of(&name)))
             }
-            Err(error) => Err(self.failed("read from", &error)),
+            Err(error) => Err(self.request_failed("read from", &error)),
         }
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<(), String> {
         match self.objects.delete(&self.path_of(name)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failed("delete from", &error)),
+            Err(error) => Err(self.request_failed("delete from", &error)),
         }
+    }
+
+    /// [`Self::failed`] with the root cause, which the text of an HTTP error leaves out.
+    pub(super) fn request_failed(&self, verb: &str, error: &dyn std::error::Error) -> String {
+        let mut root = error;
+        while let Some(source) = root.source() {
+            root = source;
+        }
+        let (text, cause) = (error.to_string(), root.to_string());
+        self.failed(verb, &if text.contains(&cause) { text } else { format!("{text}: {cause}") })
     }
 
     /// A one-line message without secrets.

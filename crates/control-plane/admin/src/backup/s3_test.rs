@@ -56,3 +56,15 @@ fn errors_are_short_and_contain_no_secrets() {
     assert!(text.contains("token:[redacted] x") && text.len() < 600, "{text}");
     assert!(!format!("{bucket:?}").contains("hunter2"));
 }
+
+#[test]
+fn errors_name_their_root_cause_once() {
+    #[derive(Debug, thiserror::Error)]
+    #[error("error sending request")]
+    struct Http(#[source] std::io::Error);
+
+    let bucket = Bucket::for_tests(Arc::new(object_store::memory::InMemory::new()));
+    let error = Http(std::io::Error::other("refused"));
+    assert!(bucket.request_failed("list", &error).contains("sending request: refused; check"));
+    assert!(bucket.request_failed("list", &error.0).contains("prefix: refused; check"));
+}
