@@ -16,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command stops waiting when the masters do not answer, or a step that must succeed keeps failing,
 /// for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const CANCELLED: &str = "interrupted; the operation is cancelled";
 
 /// [`attempt`], for which an operation that was undone is an error.
 pub(crate) async fn run(client: &Client, namespace: &str, work: Work) -> Result<()> {
@@ -33,7 +34,7 @@ pub(crate) async fn attempt(client: &Client, namespace: &str, work: Work) -> Res
     tokio::select! {
         status = Box::pin(follow(client, &operation)) => status,
         _ = tokio::signal::ctrl_c() => Err(match cancel(client, &operation).await {
-            Ok(()) => left_running(&operation, "interrupted; the operation is cancelled"),
+            Ok(()) => left_running(&operation, CANCELLED),
             Err(error) => left_running(&operation, &format!("not cancelled: {}", error.message())),
         }),
     }
@@ -44,6 +45,9 @@ fn left_running(operation: &Operation, why: &str) -> CliError {
     let command = format!("quorate get -n {namespace} operation/{name}");
     let next = match operation.spec.work {
         Work::Upgrade { .. } => "What was restarted stays upgraded, and the same command continues",
+        Work::Reboot(_) if why == CANCELLED => {
+            "A reboot that has begun goes on, and no other begins"
+        }
         Work::Reboot(_) => {
             "The leader continues unless it is cancelled, and a reboot that has begun goes on"
         }
