@@ -100,9 +100,14 @@ impl Queue {
 
     fn obstacle(&self, ticket: &Ticket) -> Option<String> {
         let is_beside = |other: &&Ticket| other.namespace == ticket.namespace;
-        let mut held = self.running.iter().filter(is_beside).flat_map(|other| &other.locks);
-        if let Some(lock) = held.find(|lock| ticket.locks.contains(lock)) {
-            return Some(format!("waiting for another operation on {lock}"));
+        for other in self.running.iter().filter(is_beside) {
+            if let Some(lock) = other.locks.iter().find(|lock| ticket.locks.contains(lock)) {
+                return Some(match other.type_ {
+                    Some(Type::Reboot) => "waiting for a reboot to finish".to_owned(),
+                    Some(Type::Upgrade) => "waiting for an upgrade to finish".to_owned(),
+                    _ => format!("waiting for another operation on {lock}"),
+                });
+            }
         }
         let alike = || self.running.iter().filter(|other| other.type_ == ticket.type_);
         let on_node = || alike().filter(|other| other.node.is_some() && other.node == ticket.node);

@@ -44,3 +44,11 @@ fn a_restore_gets_a_lock_first() {
         vec![ticket(Type::MoveVolumes, "a1", None), ticket(Type::RestoreVolume, "a1r", None)];
     assert_eq!(admitted(&mut Queue::default(), waiting), ["a1r"]);
 }
+
+#[test]
+fn a_reboot_is_named_instead_of_its_lock() {
+    let mut queue = Queue::default();
+    queue.enter(ticket(Type::Reboot, "a1", None));
+    let why = queue.obstacle(&ticket(Type::Reboot, "a1r", None));
+    assert_eq!(why.as_deref(), Some("waiting for a reboot to finish"));
+}
