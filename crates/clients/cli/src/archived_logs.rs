@@ -1,6 +1,6 @@
 //! Search and output of the logs of removed containers, for `logs` and `compose logs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -110,6 +110,14 @@ impl ArchivedLogs {
 
     pub fn retain(&mut self, mut keep: impl FnMut(&ArchivedLog) -> bool) {
         self.logs.retain(|(_, log)| keep(log));
+    }
+
+    /// Drops the failures of the nodes in `reported`, and adds the other failed nodes to it.
+    pub fn skip_reported(&mut self, reported: &mut HashSet<String>) {
+        self.failures.retain(|_, nodes| {
+            nodes.retain(|node| reported.insert(node.clone()));
+            !nodes.is_empty()
+        });
     }
 
     /// Returns whether all logs were complete.

@@ -41,3 +41,18 @@ fn an_empty_result_names_the_filters() {
     request.since_millis = 1;
     assert_eq!(selection(&request), " for Deployment/wbe, container app in that period");
 }
+
+#[test]
+fn a_failed_node_is_reported_once() {
+    let mut reported = HashSet::new();
+    for (node, gaps) in [("n1", 1), ("n1", 0), ("n2", 1)] {
+        let mut found = ArchivedLogs::default();
+        found.add(ArchivedLogsResponse {
+            node: node.into(),
+            error: "off".into(),
+            logs: Vec::new(),
+        });
+        found.skip_reported(&mut reported);
+        assert_eq!(found.gaps().len(), gaps);
+    }
+}

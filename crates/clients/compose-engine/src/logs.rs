@@ -89,6 +89,8 @@ struct Printed {
     archived: HashSet<String>,
     /// By the pod's UID.
     pods: HashMap<String, Lines>,
+    /// The nodes whose archive could not be searched.
+    failed_nodes: HashSet<String>,
     is_incomplete: bool,
 }
 
@@ -110,7 +112,9 @@ impl Logs {
         // Before the search, so that a container that is removed between the two is found twice, rather
         // than not at all.
         let objects = deployed.list(&["Deployment", "DaemonSet", "Job", "Pod"]).await?;
-        let removed = Box::pin(self.removed(&deployed, None)).await;
+        let mut removed = Box::pin(self.removed(&deployed, None)).await;
+        let mut failed_nodes = HashSet::new();
+        removed.skip_reported(&mut failed_nodes);
         let mut services = self.services.clone();
         services.retain(|name| removed.logs().all(|log| log.container != service_label(name)));
         check_services(&objects, &services)?;
@@ -124,7 +128,7 @@ impl Logs {
             return Ok(());
         }
         let archived = removed.logs().map(|log| log.id.clone()).collect();
-        let mut printed = Printed { archived, ..Printed::default() };
+        let mut printed = Printed { archived, failed_nodes, ..Printed::default() };
         if self.since.is_some() {
             pods.sort_by(|a, b| created(a).cmp(created(b)));
         }
@@ -159,6 +163,7 @@ impl Logs {
                     late.retain(|log| {
                         lines.newest.is_none() && printed.archived.insert(log.id.clone())
                     });
+                    late.skip_reported(&mut printed.failed_nodes);
                     Box::pin(late.supplement(&deployed.client, self.archive_prefix(width))).await?;
                     if printed.needs(pod) && !error.is_not_found() {
                         let why = error.message();
