@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::error::Errors;
+use crate::error::{Errors, FieldError, FieldErrorKind};
 use crate::kind::Kind;
+use crate::last_applied;
 use crate::validation::names::{self, Check};
 use crate::validation::ratchet;
 
@@ -159,7 +160,22 @@ fn validate_annotations(annotations: Option<&BTreeMap<String, String>>, errors: 
             errors.invalid("metadata.annotations", key, message);
         }
     }
-    errors.max_bytes("metadata.annotations", size, ANNOTATIONS_MAX);
+    if size > ANNOTATIONS_MAX
+        && annotations.is_some_and(|all| all.contains_key(last_applied::ANNOTATION))
+    {
+        let message = format!(
+            "must have at most {ANNOTATIONS_MAX} bytes; `apply` copies the manifest into an \
+             annotation, so use `kubectl apply --server-side` or `kubectl create`"
+        );
+        errors.push(FieldError::new(
+            FieldErrorKind::TooLong,
+            "metadata.annotations",
+            None,
+            message,
+        ));
+    } else {
+        errors.max_bytes("metadata.annotations", size, ANNOTATIONS_MAX);
+    }
 }
 
 pub(crate) fn validate_update(new: &ObjectMeta, old: &ObjectMeta, errors: &mut Errors) {
@@ -174,6 +190,25 @@ pub(crate) fn validate_update(new: &ObjectMeta, old: &ObjectMeta, errors: &mut E
                 "metadata.finalizers",
                 "no new finalizers can be added if the object is being deleted",
             );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_too_large_for_apply_gets_a_remedy() {
+        for (key, has_remedy) in [(last_applied::ANNOTATION, true), ("other", false)] {
+            let mut errors = Errors::default();
+            let annotations = BTreeMap::from([(key.to_owned(), "x".repeat(ANNOTATIONS_MAX))]);
+            validate_annotations(Some(&annotations), &mut errors);
+            let text = errors.0[0].to_string();
+            assert!(
+                text.starts_with("metadata.annotations: Too long: must have at most 262144 bytes")
+            );
+            assert_eq!(text.contains("--server-side"), has_remedy);
         }
     }
 }
