@@ -107,6 +107,7 @@ impl Controller for ClusterConfigs {
             config.spec.acme.clone_from(&last.spec.acme);
             config.spec.keep_secrets_on_nodes = last.spec.keep_secrets_on_nodes;
             config.spec.backup.clone_from(&last.spec.backup);
+            config.spec.ipv6 = last.spec.ipv6;
             config.status.acme.clone_from(&last.status.acme);
         }
         config.status.observed_generation = config.metadata.generation.or(Some(1));

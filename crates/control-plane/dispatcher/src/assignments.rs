@@ -71,6 +71,7 @@ pub(crate) async fn send(
             known = AgentView::new(session, None);
         }
         let kept_secrets = known.keeps_secrets;
+        let served_ipv6 = known.ipv6_ingress;
         let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
         // The Services must not be older than those of the previous leader, or than a pod, whose
         // environment names them.
@@ -83,10 +84,12 @@ pub(crate) async fn send(
         let tell = complete
             || !delta.is_empty()
             || known.keeps_secrets != kept_secrets
+            || known.ipv6_ingress != served_ipv6
             || !services.set.is_empty()
             || !services.removed.is_empty();
         let mut message = delta.encode(term, revision, full, complete);
         (message.incarnation, message.keep_secrets) = (incarnation, known.keeps_secrets);
+        message.ipv6_ingress = known.ipv6_ingress;
         message.removed.extend(services.removed);
         // Do not hold the permit while sending, which can block on a slow agent.
         sync.release();
@@ -160,8 +163,9 @@ struct AgentView {
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     policies: PolicyView,
     config_budget: ConfigBudget,
-    /// The only part of the ClusterConfig that a node learns.
+    /// This and the next are the only parts of the ClusterConfig that a node learns.
     keeps_secrets: bool,
+    ipv6_ingress: bool,
 }
 
 impl AgentView {
@@ -186,6 +190,7 @@ impl AgentView {
             policies: PolicyView::default(),
             config_budget: ConfigBudget::default(),
             keeps_secrets: false,
+            ipv6_ingress: false,
         }
     }
 
@@ -233,6 +238,10 @@ impl AgentView {
         self.config_budget.enforce(referenced, &mut delta.set);
         let config = settings.and_then(|key| cache.get(key.kind, "", &key.name));
         let config = config.and_then(|object| object.typed::<ClusterConfig>().ok());
+        // A deleted object comes back with its settings, and must not close ports meanwhile.
+        if let Some(config) = &config {
+            self.ipv6_ingress = config.spec.ipv6.is_some_and(|ipv6| ipv6.ingress);
+        }
         self.keeps_secrets = config.is_some_and(|it| it.spec.keep_secrets_on_nodes == Some(true));
         (delta, revision)
     }

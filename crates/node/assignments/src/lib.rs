@@ -85,6 +85,7 @@ pub struct Assignments {
     lost_secrets: BTreeSet<SecretId>,
     /// The ClusterConfig's `keepSecretsOnNodes`, as a leader last sent it.
     keeps_secrets: bool,
+    ipv6_ingress: bool,
     claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
     volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
     csi_drivers: BTreeMap<Key, CachedObject<CSIDriver>>,
@@ -108,6 +109,8 @@ struct Stored<T> {
     secrets: BTreeSet<SecretId>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     keeps_secrets: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ipv6_ingress: bool,
 }
 
 impl Assignments {
@@ -138,6 +141,7 @@ impl Assignments {
             all.put(record, &mut Change::default());
         }
         all.keeps_secrets = stored.keeps_secrets;
+        all.ipv6_ingress = stored.ipv6_ingress;
         // Earlier releases stored all Secrets among the objects.
         let on_disk = !all.secrets.is_empty() && !all.keeps_secrets;
         all.lost_secrets = stored.secrets;
@@ -165,6 +169,7 @@ impl Assignments {
         let stored = Stored {
             secrets: ids.chain(self.lost_secrets.iter().cloned()).collect(),
             keeps_secrets: self.keeps_secrets,
+            ipv6_ingress: self.ipv6_ingress,
             fence: self.fence.clone(),
             objects,
             routes: self.routes.clone(),
@@ -201,6 +206,7 @@ impl Assignments {
         let mut change = Change { confirmed: complete && !self.confirmed, ..Change::default() };
         self.confirmed |= complete;
         self.keeps_secrets = message.keep_secrets;
+        self.ipv6_ingress = message.ipv6_ingress;
         if complete && !self.lost_secrets.is_empty() {
             self.lost_secrets.clear();
             change.configs = true;
@@ -418,6 +424,12 @@ impl Assignments {
     #[must_use]
     pub fn routes(&self) -> NodeRoutes {
         self.routes.clone()
+    }
+
+    /// The ClusterConfig's `ipv6.ingress`, as a leader last sent it.
+    #[must_use]
+    pub fn ipv6_ingress(&self) -> bool {
+        self.ipv6_ingress
     }
 
     /// Whether pod traffic between machines is encrypted.

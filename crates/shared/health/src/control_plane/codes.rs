@@ -262,6 +262,12 @@ define_codes! {
         remedy: "delete the file once you no longer need it",
     }
 
+    API_IPV6_NOT_SERVED("ApiIpv6NotServed", Warning) {
+        meaning: "The ClusterConfig sets ipv6.api, but a master cannot open its port over IPv6.",
+        remedy: "give the master's interface an IPv6 address, and free the port there; or turn \
+                 ipv6.api off",
+    }
+
     STANDBY_DOWN("StandbyDown", Warning) {
         meaning: "A standby does not respond, so it cannot replace a voter. A lost voter is a \
                   standby while another has its vote.",

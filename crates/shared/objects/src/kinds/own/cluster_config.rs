@@ -42,6 +42,20 @@ pub struct Spec {
     /// for its endpoint and bucket. Needs cluster version 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSpec>,
+    /// What also answers on the machines' IPv6 addresses. Check first that their firewalls cover IPv6.
+    /// Needs cluster version 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Ipv6Spec>,
+}
+
+/// The ports that are open over IPv6.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Ipv6Spec {
+    /// Whether nodes relay IPv6 visitors to their pod of the Traefik addon.
+    pub ingress: bool,
+    /// Whether masters serve the API on the IPv6 addresses of the interface that they listen on.
+    pub api: bool,
 }
 
 /// The destination of cluster backups.
