@@ -6,6 +6,7 @@ mod delegate;
 mod findings;
 mod grpc;
 mod hints;
+mod ipv6;
 mod middleware;
 mod observer;
 mod offload;

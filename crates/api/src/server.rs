@@ -34,10 +34,10 @@ use quorate_proto::v1::scheduler_server::SchedulerServer;
 use quorate_registry::{LeaderContact, Registry};
 use quorate_serve::auth::Auth;
 use quorate_serve::concurrency::Metrics;
-use quorate_serve::connections::{self, CloseSignals};
+use quorate_serve::connections::{self, Accepted, CloseSignals};
 use quorate_serve::limits::{MAX_LINKS, MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
 use quorate_store::SharedStore;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 use tonic_health::ServingStatus;
@@ -58,6 +58,7 @@ use crate::grpc::objects_list;
 use crate::grpc::restore::RestoreService;
 use crate::grpc::scheduler::{Explain, SchedulerService, WhatIf};
 use crate::hints::Hints;
+use crate::ipv6::Ipv6Api;
 use crate::middleware::{AuditLog, RequestFilterLayer};
 use crate::observer::{Agents, Observer};
 use crate::outbound::Outbound;
@@ -278,13 +279,14 @@ impl Server {
         let updates = hints.run(&self.store);
         let beside = async { tokio::join!(health, auth.catch_up(), dashboard.run(), updates).0 };
         let service = GatewayLayer.layer(filter.layer(routes));
+        let ipv6 = self.start_ipv6(address, &cancel);
         // Use the listener itself, not a duplicate: dropping it must close the port, or new clients
         // would hang on a master that is shutting down.
         self.options.listen.set_backlog(BACKLOG)?;
         let listener = self.options.listen.register()?;
         tracing::info!(%address, tls = tls.is_some(), "API server started");
         let serve = connections::serve(
-            listener,
+            (listener, ipv6),
             tls,
             acme_thumbprint(self.registry.clone()),
             service,
@@ -300,6 +302,23 @@ impl Server {
             audit.flush().await;
         }
         Ok(())
+    }
+
+    /// Task "IPv6 API": reports and retries its own failures. Returns the connections of its ports.
+    fn start_ipv6(
+        &self,
+        listen: std::net::SocketAddr,
+        cancel: &CancellationToken,
+    ) -> mpsc::Receiver<Accepted> {
+        let (sender, accepted) = mpsc::channel(1);
+        let task = Ipv6Api {
+            master: self.store.status().name,
+            registry: self.registry.clone(),
+            monitor: self.monitor(),
+            credentials: self.options.admin.credentials.clone(),
+        };
+        tokio::spawn(cancel.clone().run_until_cancelled_owned(task.run(listen, sender)));
+        accepted
     }
 
     fn nodes(&self, auth: &Arc<Auth>, cancel: &CancellationToken) -> NodesService {

@@ -151,12 +151,24 @@ fn reissue(
     if !for_rotation && !due && profile.hosts.len() == hosts {
         return None;
     }
+    forget_old_addresses(&mut profile.hosts, &options.extra_hosts);
     // Only a rotation shortens a long-lived certificate, so an upgrade changes no expiry.
     let lifetime = if EXPORTED.contains(&name.as_str()) { USER_LIFETIME } else { options.lifetime };
     let is_external = info.id.created_ms() == 0 && !for_rotation;
     let lifetime = if is_external { lifetime.max(info.lifetime()) } else { lifetime };
     let profile = profile.valid_for((for_rotation || !long_lived).then_some(lifetime));
     Some(Step::Reissue { name, profile, authority: next.unwrap_or(issuer), for_rotation })
+}
+
+/// Keeps a provider that changes the machine's IPv6 prefix daily from inflating the certificate.
+fn forget_old_addresses(hosts: &mut Vec<String>, wanted: &[String]) {
+    const MAX_OLD_ADDRESSES: usize = 32;
+    let is_old = |host: &String| host.contains(':') && !wanted.contains(host);
+    while hosts.iter().filter(|host| is_old(host)).count() > MAX_OLD_ADDRESSES
+        && let Some(oldest) = hosts.iter().position(is_old)
+    {
+        hosts.remove(oldest);
+    }
 }
 
 impl Step {

@@ -44,6 +44,18 @@ fn expired_certificates_are_renewed_unless_revoked() {
 }
 
 #[test]
+fn a_renumbered_master_forgets_its_oldest_addresses() {
+    let temporary = tempfile::tempdir().unwrap();
+    let old: Vec<String> = (1..=33).map(|n| format!("2001:db8:{n}::1")).collect();
+    let mut options = directory(temporary.path(), &[(MASTER, Profile::master(&old, None))]);
+    options.extra_hosts = vec!["2001:db8::1".into()];
+    renew_local(&options);
+    let hosts = read(temporary.path(), MASTER).hosts;
+    assert!(hosts.ends_with(&options.extra_hosts) && hosts[0] == "localhost");
+    assert!(!hosts.contains(&old[0]) && hosts.contains(&old[1]));
+}
+
+#[test]
 fn a_long_lived_certificate_changes_only_for_a_new_name_and_stays_long_lived() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();

@@ -19,7 +19,7 @@ mod trust;
 mod users;
 
 use std::fmt::Display;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +97,7 @@ pub struct Credentials {
     published: watch::Sender<v1::Trust>,
     /// The result of the last pass over the certificate directory.
     inventory: Mutex<Inventory>,
+    ipv6_addresses: Mutex<Vec<Ipv6Addr>>,
 }
 
 impl Credentials {
@@ -118,7 +119,14 @@ impl Credentials {
             trust: watch::Sender::new(None),
             published: watch::Sender::new(v1::Trust::default()),
             inventory: Mutex::default(),
+            ipv6_addresses: Mutex::default(),
         })
+    }
+
+    /// Records where this master listens over IPv6. The next pass over the certificate directory adds
+    /// the addresses to master.crt.
+    pub fn set_ipv6_addresses(&self, addresses: Vec<Ipv6Addr>) {
+        *self.ipv6_addresses.lock() = addresses;
     }
 
     /// For tests: creates a CA and a master certificate in the existing directory `dir`, which also

@@ -185,7 +185,8 @@ impl Credentials {
 
     /// Brings the certificate directory up to date, and loads it.
     pub(super) async fn update_files(&self) -> Result<Inventory> {
-        let (options, gate) = (self.options.clone(), self.gate.clone());
+        let (mut options, gate) = (self.options.clone(), self.gate.clone());
+        options.extra_hosts.extend(self.ipv6_addresses.lock().iter().map(ToString::to_string));
         let trust = self.own_trust().unwrap_or_default();
         let inventory = blocking(move || {
             let inventory = files::reconcile(&options, &trust, &gate.revocations());

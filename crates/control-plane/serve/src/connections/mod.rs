@@ -5,6 +5,7 @@ mod challenge;
 mod cork;
 mod executor;
 mod h2_authority;
+mod ipv6;
 mod shed;
 mod slots;
 mod yield_first;
@@ -24,7 +25,7 @@ use quorate_pki::Gate;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -36,6 +37,7 @@ pub use challenge::Thumbprint;
 use cork::Corked;
 use executor::InlineExecutor;
 use h2_authority::AuthorityRewrite;
+pub use ipv6::{Accepted, Ipv6Listeners};
 pub use shed::CloseSignals;
 use shed::Shedder;
 pub use slots::Connection;
@@ -77,9 +79,9 @@ pub fn is_etcd_kv(path: &str) -> bool {
 }
 
 /// Serves until shutdown, then stops accepting connections and briefly drains in-flight
-/// requests.
+/// requests. The connections of the IPv6 listeners, which must close at shutdown, share the limit.
 pub async fn serve<S>(
-    listener: Listener,
+    (listener, mut ipv6): (Listener, mpsc::Receiver<Accepted>),
     tls: Option<Gate>,
     thumbprint: Thumbprint,
     service: S,
@@ -131,6 +133,7 @@ pub async fn serve<S>(
             biased;
             () = signals.shutdown.cancelled() => break,
             accepted = listener.accept() => accepted,
+            Some(accepted) = ipv6.recv() => Ok(accepted),
         };
         match accepted {
             Ok((stream, address)) => start(stream, slots.take(address).await, service.clone()),
@@ -143,6 +146,9 @@ pub async fn serve<S>(
     // Serve the connections in the accept queue too: they may have sent a request, and closing the
     // listener would reset them.
     for (stream, address) in listener.drain(max_connections) {
+        start(stream, slots.take(address).await, service.clone());
+    }
+    while let Some((stream, address)) = ipv6.recv().await {
         start(stream, slots.take(address).await, service.clone());
     }
     tasks.close();
