@@ -74,7 +74,7 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
 /// The features of an agent with this node address. A hollow node has no disk.
 fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
     let has = |one: &Feature| match one {
-        Feature::FloatingAddresses => floating::is_supported(address),
+        Feature::AddressCommands | Feature::FloatingAddresses => floating::is_supported(address),
         Feature::Reboots => has_disk && quorate_host::runs_in_unit(AGENT_UNIT),
         Feature::BackupChecks
         | Feature::Faults

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::bridge::{self, NetworkState};
 use super::check::{Api, Check};
 use super::dns::ClusterDns;
-use super::floating::{Assigned, Floating};
+use super::floating::{Assigned, Floating, Provider};
 use super::health_check::{self, Checks, HealthChecks};
 use super::host::{Host, HostState};
 use super::inputs::NetworkInputs;
@@ -34,6 +34,7 @@ use crate::condition::Reported;
 /// The node's network. On a hollow node nothing is started and no error is ever reported.
 pub struct NetworkManager {
     node: String,
+    cluster: String,
     address: IpAddr,
     /// The masters that the agent has sessions with.
     masters: BTreeSet<SocketAddrV4>,
@@ -131,6 +132,7 @@ impl NetworkManager {
         let (host_state, host) = watch::channel(HostState::default());
         let mut manager = Self {
             node: options.node_name.clone(),
+            cluster: inputs.cluster.to_owned(),
             address: options.node_address,
             masters: BTreeSet::new(),
             has_session: false,
@@ -269,6 +271,13 @@ impl NetworkManager {
         let table_name = table_name(cluster, &self.node);
         let floating = Floating { node_address, table_name, assigned, problems: problems() };
         tokio::spawn(floating.run(cancel.clone()));
+        let provider = Provider {
+            cluster: cluster.to_owned(),
+            assigned: self.floating.subscribe(),
+            has_leader: self.has_leader.subscribe(),
+            problems: problems(),
+        };
+        tokio::spawn(cancel.clone().run_until_cancelled_owned(provider.run()));
         let checks = self.health_checks.subscribe();
         let checks = HealthChecks { node_address, checks, problems: problems() };
         tokio::spawn(checks.run(cancel.clone()));
@@ -327,7 +336,8 @@ impl NetworkManager {
         });
         publish(&self.api, api);
         self.table.send_replace(Some(plan));
-        publish(&self.floating, Some(Assigned::new(&services, &self.node, confirmed)));
+        let assigned = Assigned::new(&services, &self.node, &self.cluster, confirmed);
+        publish(&self.floating, Some(assigned));
         publish(&self.health_checks, health_check::build(&services, &slices, &self.node));
     }
 

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Service, ServiceSpec};
-use quorate_objects::load_balancer::{announcer, condition, floating_address};
+use quorate_objects::load_balancer::{AddressCommand, announcer, condition, floating_address};
 use quorate_objects::node;
 use quorate_objects::node_features::{Feature, supports};
 
@@ -104,6 +104,10 @@ fn can_serve(this: &Node) -> bool {
     node::is_ready(this) && !quorate_objects::pod_network::is_avoided(this)
 }
 
+fn runs_commands(this: &Node) -> bool {
+    supports(this, Feature::AddressCommands)
+}
+
 /// Whether a node is shutting down, and still reachable.
 fn is_draining(this: &Node) -> bool {
     node::condition(this, node::READY).is_some_and(|c| c.reason.as_deref() == Some(node::SHUTDOWN))
@@ -125,6 +129,8 @@ struct Planner<'a> {
     load: HashMap<&'a str, usize>,
     /// The owner of each port and protocol on the nodes' addresses.
     ports: HashMap<(i32, &'a str), String>,
+    /// The number of ready nodes that can run an address command.
+    claimants: usize,
 }
 
 impl<'a> Planner<'a> {
@@ -141,6 +147,11 @@ impl<'a> Planner<'a> {
                 .into_iter()
                 .map(|(port, protocol)| ((i32::from(port), protocol), "Quorate itself".to_owned()))
                 .collect(),
+            claimants: inputs
+                .nodes
+                .iter()
+                .filter(|this| node::is_ready(this) && runs_commands(this))
+                .count(),
         };
         for (ip, user) in inputs.in_flight {
             planner.users.entry(*ip).or_default().insert(user.as_str());
@@ -170,10 +181,13 @@ impl<'a> Planner<'a> {
         };
         if let Some(ip) = ip {
             self.users.entry(ip).or_default().insert(uid(service));
-            let (node, unserved) = self.choose_announcer(service, spec);
+            let command = self.command(service, ip);
+            let (node, unserved) = self.choose_announcer(service, spec, command.is_some());
+            let command =
+                command.map(|it| it.message(node.as_deref().unwrap_or_default(), self.claimants));
             let draining = self.draining(service, node.as_deref());
             return Outcome {
-                addresses: Addresses::Floating { ip, node, draining },
+                addresses: Addresses::Floating { ip, node, draining, command },
                 problem: unserved.or(problem),
             };
         }
@@ -192,6 +206,14 @@ impl<'a> Planner<'a> {
             ips.is_empty().then(|| Problem::new(NO_NODES, "no ready node can serve the Service"));
         let addresses = Addresses::Nodes { ips, has_pool: self.inputs.pool.is_some() };
         Outcome { addresses, problem: unserved.or(problem) }
+    }
+
+    /// The command that claims `ip`. An address that no valid pool contains keeps the one it had.
+    fn command(&self, service: &Service, ip: Ipv4Addr) -> Option<AddressCommand> {
+        match self.inputs.pool {
+            Some(Ok(pool)) if pool.contains(ip) => pool.command.clone(),
+            _ => AddressCommand::of(service),
+        }
     }
 
     /// The floating address that a Service should have, or `None` to use the nodes' addresses.
@@ -270,15 +292,18 @@ impl<'a> Planner<'a> {
         &mut self,
         service: &Service,
         spec: &ServiceSpec,
+        has_command: bool,
     ) -> (Option<String>, Option<Problem>) {
         let is_able = |this: &Node| {
             supports(this, Feature::FloatingAddresses)
                 && !has_label(this, HOLLOW)
                 && !has_label(this, EXCLUDED)
         };
-        let serving = self.serving_nodes(service, spec, can_serve);
-        let candidates: Vec<&'a str> =
-            serving.into_iter().filter(|this| is_able(this)).map(name).collect();
+        let mut serving = self.serving_nodes(service, spec, can_serve);
+        serving.retain(|this| is_able(this));
+        let could_announce = !serving.is_empty();
+        serving.retain(|this| !has_command || runs_commands(this));
+        let candidates: Vec<&'a str> = serving.into_iter().map(name).collect();
         let present = announcer(service);
         if present.is_some_and(|present| candidates.contains(&present)) {
             return (present.map(str::to_owned), None);
@@ -294,7 +319,13 @@ impl<'a> Planner<'a> {
             self.inputs.nodes.iter().any(|this| Some(name(this)) == present && is_able(this));
         let message = "no ready node can announce the address; that takes an up-to-date agent that runs \
                        as root on a LAN address and, with externalTrafficPolicy Local, an endpoint";
-        (present.filter(|_| stays).map(str::to_owned), Some(Problem::new(NO_NODES, message)))
+        let problem = if could_announce {
+            let message = "no eligible node's agent can run the pool's command; upgrade the agents";
+            Problem::new("AgentsTooOld", message)
+        } else {
+            Problem::new(NO_NODES, message)
+        };
+        (present.filter(|_| stays).map(str::to_owned), Some(problem))
     }
 
     /// The IP of the previous announcer, while that node is shutting down and draining its

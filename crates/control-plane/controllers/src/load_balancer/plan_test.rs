@@ -1,3 +1,4 @@
+use quorate_objects::load_balancer::ADDRESS_COMMAND;
 use serde_json::{Value, json};
 
 use super::*;
@@ -132,6 +133,38 @@ fn only_eligible_nodes_announce() {
         }
         assert_eq!(cluster.step(), ["10 n2 FloatingAddress"], "{obstacle}");
     }
+}
+
+#[test]
+fn a_command_needs_an_agent_that_runs_it() {
+    let mut cluster = Cluster::with_services(Some("192.0.2.10"), 1);
+    cluster.step();
+    let upgrade = |cluster: &mut Cluster, index: usize| {
+        let status = Arc::make_mut(&mut cluster.nodes[index]).status.as_mut().unwrap();
+        status.declared_features.as_mut().unwrap().push("QuorateAddressCommands".to_owned());
+    };
+    let recorded = |cluster: &Cluster| {
+        condition(&cluster.services[0], ADDRESS_COMMAND).map(|it| it.message.clone())
+    };
+    cluster.pool.as_mut().unwrap().as_mut().unwrap().command = AddressCommand::new("claim", "c1");
+    assert_eq!(cluster.step(), ["10 n1 AgentsTooOld"]);
+    upgrade(&mut cluster, 1);
+    assert_eq!(cluster.step(), ["10 n2 FloatingAddress"]);
+    assert_eq!(recorded(&cluster).unwrap(), "command=claim clusterID=c1 node=n2 readyNodes=1");
+    let before = cluster.services.clone();
+    cluster.step();
+    assert_eq!(cluster.services, before);
+
+    // Another node starts a new round, and the command outlives the pool.
+    upgrade(&mut cluster, 0);
+    for broken in [Some(pool("nonsense")), None] {
+        cluster.pool = broken;
+        cluster.step();
+        assert_eq!(recorded(&cluster).unwrap(), "command=claim clusterID=c1 node=n2 readyNodes=2");
+    }
+    cluster.pool = Some(pool("192.0.2.10"));
+    cluster.step();
+    assert_eq!(recorded(&cluster), None);
 }
 
 #[test]

@@ -5,13 +5,15 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use quorate_objects::load_balancer::SPECIAL_NETWORKS;
+use quorate_objects::load_balancer::{AddressCommand, SPECIAL_NETWORKS};
 use quorate_objects::net::Ipv4Net;
 
 /// Namespace and name of the pool's ConfigMap.
 pub const NAMESPACE: &str = "kube-system";
 pub const NAME: &str = "load-balancer-pool";
 const KEY: &str = "addresses";
+const COMMAND: &str = "command";
+const CLUSTER: &str = "clusterID";
 const MAX_ENTRIES: usize = 1024;
 /// Maximum characters of user input that an error message quotes.
 const MAX_QUOTED_CHARS: usize = 64;
@@ -28,6 +30,7 @@ pub struct InUse<'a> {
 #[derive(Debug)]
 pub struct Pool {
     ranges: Vec<RangeInclusive<Ipv4Addr>>,
+    pub command: Option<AddressCommand>,
 }
 
 impl Pool {
@@ -36,9 +39,9 @@ impl Pool {
     /// # Errors
     /// A description of the first invalid entry.
     pub fn parse(config: &ConfigMap, in_use: &InUse<'_>) -> Result<Self, String> {
-        let ranges = ranges(config, in_use)
-            .map_err(|error| format!("ConfigMap {NAMESPACE}/{NAME} is invalid: {error}"))?;
-        Ok(Self { ranges })
+        let invalid = |error: String| format!("ConfigMap {NAMESPACE}/{NAME} is invalid: {error}");
+        let ranges = ranges(config, in_use).map_err(invalid)?;
+        Ok(Self { ranges, command: command(config).map_err(invalid)? })
     }
 
     pub fn contains(&self, ip: Ipv4Addr) -> bool {
@@ -56,11 +59,33 @@ pub fn quoted(text: &str) -> String {
     format!("{:?}", text.chars().take(MAX_QUOTED_CHARS).collect::<String>())
 }
 
+fn command(config: &ConfigMap) -> Result<Option<AddressCommand>, String> {
+    let value = |key: &str| Some(config.data.as_ref()?.get(key)?.trim());
+    match (value(COMMAND), value(CLUSTER)) {
+        (None, None) => Ok(None),
+        (Some(name), Some(id)) => AddressCommand::new(name, id).map(Some).ok_or_else(|| {
+            format!(
+                "data.{COMMAND} {} must name a file in /etc/quorate/address-commands, and \
+                 data.{CLUSTER} {} this cluster; use only lowercase letters, digits and dashes",
+                quoted(name),
+                quoted(id)
+            )
+        }),
+        _ => Err(format!(
+            "set both data.{COMMAND} and data.{CLUSTER}, or neither; `quorate status` prints the ID"
+        )),
+    }
+}
+
 fn ranges(config: &ConfigMap, in_use: &InUse<'_>) -> Result<Vec<RangeInclusive<Ipv4Addr>>, String> {
-    let unknown = config.data.iter().flat_map(|data| data.keys()).filter(|key| *key != KEY);
+    let keys = config.data.iter().flat_map(|data| data.keys());
+    let unknown = keys.filter(|key| ![KEY, COMMAND, CLUSTER].contains(&key.as_str()));
     let binary = config.binary_data.iter().flat_map(|data| data.keys());
     if let Some(key) = unknown.chain(binary).next() {
-        return Err(format!("unknown key {}; the only key is data.{KEY}", quoted(key)));
+        return Err(format!(
+            "unknown key {}; data takes {KEY}, {COMMAND} and {CLUSTER}",
+            quoted(key)
+        ));
     }
     let text = config.data.as_ref().and_then(|data| data.get(KEY)).map_or("", String::as_str);
     let entries: Vec<&str> =

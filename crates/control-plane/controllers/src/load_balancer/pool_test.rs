@@ -50,3 +50,17 @@ fn rejects_invalid_pool_with_reason() {
     let error = parse(json!({"addresses": "192.0.2.9", "interface": "eth1"})).unwrap_err();
     assert!(error.contains("unknown key \"interface\""), "{error}");
 }
+
+#[test]
+fn a_command_is_a_plain_name_for_one_cluster() {
+    let with =
+        |name: &str| parse(json!({"addresses": "192.0.2.9", "command": name, "clusterID": "c1"}));
+    assert_eq!(with("hetzner\n").unwrap().command, AddressCommand::new("hetzner", "c1"));
+    for name in ["", "..", "../sh", "/bin/sh", "-x", "a b", "a;b", "$(a)"] {
+        assert!(with(name).unwrap_err().contains("must name a file"), "{name}");
+    }
+    for key in [COMMAND, CLUSTER] {
+        let error = parse(json!({"addresses": "192.0.2.9", key: "a"})).unwrap_err();
+        assert!(error.contains("set both"), "{error}");
+    }
+}

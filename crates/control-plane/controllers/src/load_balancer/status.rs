@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Service, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use quorate_objects::load_balancer::{ANNOUNCED, condition, is_proxied};
+use quorate_objects::load_balancer::{ADDRESS_COMMAND, ANNOUNCED, condition, is_proxied};
 use quorate_objects::time;
 
 /// The condition that marks a Service's status as managed by this controller.
@@ -20,8 +20,17 @@ pub const NO_NODES: &str = "NoNodes";
 #[derive(Debug)]
 pub enum Addresses {
     Pending,
-    Nodes { ips: BTreeSet<String>, has_pool: bool },
-    Floating { ip: Ipv4Addr, node: Option<String>, draining: Option<String> },
+    Nodes {
+        ips: BTreeSet<String>,
+        has_pool: bool,
+    },
+    /// `command` is the message of the condition [`ADDRESS_COMMAND`].
+    Floating {
+        ip: Ipv4Addr,
+        node: Option<String>,
+        draining: Option<String>,
+        command: Option<String>,
+    },
 }
 
 /// Why a Service is not served, or is served differently than its spec and the pool specify.
@@ -70,8 +79,8 @@ pub fn with_summary(service: &Service, outcome: Option<&Outcome>, summary: &str)
     let mut new = service.clone();
     let status = new.status.get_or_insert_default();
     let conditions = status.conditions.get_or_insert_default();
-    conditions
-        .retain(|condition| ![summary, ANNOUNCED, DRAINING].contains(&condition.type_.as_str()));
+    let own = [summary, ANNOUNCED, DRAINING, ADDRESS_COMMAND];
+    conditions.retain(|condition| !own.contains(&condition.type_.as_str()));
     conditions.extend(outcome.map(|outcome| ready_condition(service, outcome, summary)));
     let entry = |ip: String, mode: &str| LoadBalancerIngress {
         ip: Some(ip),
@@ -84,7 +93,7 @@ pub fn with_summary(service: &Service, outcome: Option<&Outcome>, summary: &str)
         Some(Addresses::Nodes { ips, .. }) => {
             ips.iter().map(|ip| entry(ip.clone(), "Proxy")).collect()
         }
-        Some(Addresses::Floating { ip, node, draining }) => {
+        Some(Addresses::Floating { ip, node, draining, command }) => {
             let (reason, message) = match node {
                 Some(node) => ("AnnouncedByNode", node.as_str()),
                 None => (NO_NODES, "no node announces the address"),
@@ -93,6 +102,7 @@ pub fn with_summary(service: &Service, outcome: Option<&Outcome>, summary: &str)
             let drains =
                 |node: &String| next_condition(service, DRAINING, true, "NodeShutdown", node);
             conditions.extend(draining.as_ref().map(drains));
+            conditions.extend(command.as_ref().map(|message| command_condition(service, message)));
             vec![entry(ip.to_string(), "VIP")]
         }
     };
@@ -115,6 +125,15 @@ fn ready_condition(service: &Service, outcome: &Outcome, kind: &str) -> Conditio
         message += "; to use the pool instead, set spec.loadBalancerIP or recreate the Service";
     }
     next_condition(service, kind, true, "NodeAddresses", &message)
+}
+
+/// Its time changes with its message, so a node notices an address that has left it and come back.
+fn command_condition(service: &Service, message: &str) -> Condition {
+    let mut new = next_condition(service, ADDRESS_COMMAND, true, "NamedByPool", message);
+    if condition(service, ADDRESS_COMMAND).is_some_and(|old| old.message != message) {
+        new.last_transition_time = time::now();
+    }
+    new
 }
 
 fn next_condition(

@@ -7,6 +7,9 @@
 mod claims;
 mod handover;
 mod link;
+mod program;
+mod provider;
+mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,7 +19,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::Service;
 use quorate_netlink as netlink;
 use quorate_netlink::NetlinkError;
-use quorate_objects::load_balancer::{announcer, floating_address, is_proxied};
+use quorate_objects::load_balancer::{AddressCommand, announcer, floating_address, is_proxied};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -24,6 +27,8 @@ use tracing::{info, warn};
 use self::claims::{Revisions, Rivals};
 use self::handover::{Handover, Predecessors, predecessor};
 use self::link::{Arp, HostAddress};
+pub use self::provider::Provider;
+use self::schedule::{Request, Requests};
 
 const LIFETIME: Duration = Duration::from_secs(20);
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
@@ -74,6 +79,8 @@ fn is_root() -> bool {
 pub struct Assigned {
     addresses: Revisions,
     predecessors: Predecessors,
+    /// The addresses that must also be claimed at a hosting provider.
+    requests: Requests,
     /// Whether a leader has confirmed the assignments. Addresses loaded from disk may have moved to
     /// another node, so they are only kept if still on an interface.
     confirmed: bool,
@@ -82,16 +89,21 @@ pub struct Assigned {
 impl Assigned {
     /// The addresses that `node` announces according to the Services.
     #[must_use]
-    pub fn new(services: &[Arc<Service>], node: &str, confirmed: bool) -> Self {
+    pub fn new(services: &[Arc<Service>], node: &str, cluster: &str, confirmed: bool) -> Self {
         let own = services.iter().filter(|service| announcer(service) == Some(node));
         // Without the Service's rules, its address would expose the node's own ports.
         let own = own.filter(|service| is_proxied(service));
         let own = own.filter_map(|service| Some((floating_address(service)?, service)));
+        let requests = own.clone().filter_map(|(ip, one)| Some((ip, Request::of(one)?))).collect();
+        // A copy of a cluster leaves the original's addresses alone.
+        let own =
+            own.filter(|(_, one)| AddressCommand::of(one).is_none_or(|it| it.cluster() == cluster));
         let revision =
             |service: &Service| service.metadata.resource_version.as_ref()?.parse::<u64>().ok();
         Self {
             addresses: own.clone().map(|(ip, one)| (ip, revision(one).unwrap_or(0))).collect(),
             predecessors: own.filter_map(|(ip, one)| Some((ip, predecessor(one)?))).collect(),
+            requests,
             confirmed,
         }
     }
@@ -289,6 +301,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn ignores_paths_and_the_addresses_of_other_clusters() {
+        let counts = |message: &str| {
+            let row = |kind: &str, message: &str| {
+                serde_json::json!({
+                    "type": kind, "status": "True", "reason": "Test", "message": message,
+                    "lastTransitionTime": "2026-01-01T00:00:00Z",
+                })
+            };
+            let rows =
+                [row("quorate.dev/Announced", "n1"), row("quorate.dev/AddressCommand", message)];
+            let balancer = serde_json::json!({"ingress": [{"ip": "192.0.2.9"}]});
+            let status = serde_json::json!({"conditions": rows, "loadBalancer": balancer});
+            let status = serde_json::from_value(status).unwrap();
+            let service = Arc::new(Service { status, ..Service::default() });
+            let assigned = Assigned::new(&[service], "n1", "live", true);
+            (assigned.addresses.len(), assigned.requests.len())
+        };
+        assert_eq!(counts("command=claim clusterID=live"), (1, 1));
+        assert_eq!(counts("command=claim clusterID=other"), (0, 1));
+        assert_eq!(counts("command=../../../bin/sh clusterID=live"), (1, 0));
+    }
+
+    #[test]
     fn an_unconfirmed_holder_listens_before_it_announces() {
         let now = Instant::now();
         let lease = Lease::new(2, now);
@@ -303,6 +338,7 @@ mod tests {
         let mut assigned = Assigned {
             addresses: [(kept, 1), (gone, 1)].into(),
             predecessors: Predecessors::new(),
+            requests: Requests::new(),
             confirmed: false,
         };
         let mut leases = BTreeMap::from([(kept, Lease::new(2, now))]);

@@ -25,7 +25,8 @@ define_codes! {
 
     NODE_SERVICES_INCOMPLETE("NodeServicesIncomplete", Warning) {
         meaning: "A node cannot serve some Services, for example because a port is taken.",
-        remedy: "see `quorate describe node`, and change the Service or free its port",
+        remedy: "see `quorate describe node`, and change the Service, free its port or repair \
+                 the pool's address command",
     }
 
     NODE_LIMITED("NodeLimited", Info) {

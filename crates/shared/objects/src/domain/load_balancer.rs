@@ -6,9 +6,14 @@ use std::net::Ipv4Addr;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::names;
+
 /// The condition of every Service that has a floating address. While it is true, its message is the
 /// name of the node that announces the address.
 pub const ANNOUNCED: &str = "quorate.dev/Announced";
+
+/// The condition of a Service whose floating address must be claimed at a hosting provider.
+pub const ADDRESS_COMMAND: &str = "quorate.dev/AddressCommand";
 
 /// Networks without addresses that a machine could have on a LAN.
 pub const SPECIAL_NETWORKS: [(Ipv4Addr, u8); 4] = [
@@ -67,4 +72,48 @@ pub fn floating_address(service: &Service) -> Option<Ipv4Addr> {
 pub fn announcer(service: &Service) -> Option<&str> {
     let announced = condition(service, ANNOUNCED).filter(|condition| condition.status == "True");
     announced.map(|condition| condition.message.as_str())
+}
+
+/// A command, installed on the nodes, that claims a floating address at a hosting provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AddressCommand {
+    name: String,
+    cluster: String,
+}
+
+impl AddressCommand {
+    /// `None` unless both are DNS labels, so the name is never a path.
+    #[must_use]
+    pub fn new(name: &str, cluster: &str) -> Option<Self> {
+        let is_valid = names::dns1123_label(name).is_ok() && names::dns1123_label(cluster).is_ok();
+        is_valid.then(|| Self { name: name.to_owned(), cluster: cluster.to_owned() })
+    }
+
+    /// The command in a Service's status.
+    #[must_use]
+    pub fn of(service: &Service) -> Option<Self> {
+        let message = &condition(service, ADDRESS_COMMAND)?.message;
+        let field = |key: &str| message.split(' ').find_map(|word| word.strip_prefix(key));
+        Self::new(field("command=")?, field("clusterID=")?)
+    }
+
+    /// The condition's message. The node runs the command again whenever it changes, and so when
+    /// another node returns, whose late call may have won.
+    #[must_use]
+    pub fn message(&self, node: &str, ready_nodes: usize) -> String {
+        let Self { name, cluster } = self;
+        format!("command={name} clusterID={cluster} node={node} readyNodes={ready_nodes}")
+    }
+
+    /// Its file name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The ID of the only cluster that may run it. A rebuilt or copied cluster has another.
+    #[must_use]
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
 }

@@ -32,6 +32,8 @@ const NAMED_USERS_LABEL: &str = "quorate.dev/named-users";
 /// Something that not every agent can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
+    /// Runs the command that claims a floating address at a hosting provider.
+    AddressCommands,
     /// Checks and prunes repositories, pauses pods for backups, runs restore hooks, and backs up pins.
     BackupChecks,
     /// Understands `StreamRequest.fault`.
@@ -52,7 +54,8 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
+        Self::AddressCommands,
         Self::BackupChecks,
         Self::Faults,
         Self::Fencing,
@@ -66,6 +69,7 @@ impl Feature {
     /// The entry in `status.declaredFeatures`. Other releases read it, so it must never change.
     fn name(self) -> &'static str {
         match self {
+            Self::AddressCommands => "QuorateAddressCommands",
             Self::BackupChecks => "QuorateBackupChecks",
             Self::Faults => "QuorateFaults",
             Self::Fencing => "QuorateFencing",

@@ -24,7 +24,7 @@ fn declared_names_are_sorted_and_unique() {
     let mut features = Feature::ALL;
     features.reverse();
     let names = declaring(&features).status.unwrap().declared_features.unwrap();
-    assert_eq!(names.len(), 25, "earlier releases look for each");
+    assert_eq!(names.len(), 26, "earlier releases look for each");
     assert!(names.windows(2).all(|pair| pair[0] < pair[1]), "{names:?}");
 }
 

@@ -159,6 +159,7 @@ pub static TABLE: &[Keys] = &[
     row(Condition, Masters, "Pod", "quorate.dev/NodeUnavailable", "What happens to it during its node's outage, and when"),
     row(Condition, Masters, "Service", "quorate.dev/LoadBalancerReady quorate.dev/ApiAddressAssigned", "Whether it has its address"),
     row(Condition, Masters, "Service", "quorate.dev/Announced quorate.dev/Draining", "The node that announces its floating address, and the previous one"),
+    row(Condition, Masters, "Service", "quorate.dev/AddressCommand", "The command that claims its floating address at a hosting provider"),
     row(DockerLabel, Agent, "any", "quorate.dev/cluster quorate.dev/node", "The cluster's ID and the node"),
     row(DockerLabel, Agent, "container", "quorate.dev/pod-namespace quorate.dev/pod-name quorate.dev/pod-uid quorate.dev/sandbox", "Its pod, and the sandbox that it joined"),
     row(DockerLabel, Agent, "container", "quorate.dev/container quorate.dev/role quorate.dev/image quorate.dev/grace-seconds quorate.dev/spec-hash", "The spec from which it was created"),

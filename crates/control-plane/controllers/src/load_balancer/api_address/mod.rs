@@ -78,7 +78,12 @@ impl ApiAddress {
         let message = "no master can hold the address; that takes a healthy master with \
                        --api-address, and a ready agent that runs as root at the master's IP address";
         let outcome = Outcome {
-            addresses: Addresses::Floating { ip, node: node.map(str::to_owned), draining },
+            addresses: Addresses::Floating {
+                ip,
+                node: node.map(str::to_owned),
+                draining,
+                command: None,
+            },
             problem: holder.is_none().then(|| Problem::new(NO_NODES, message)),
         };
         (outcome, holder.map(|holder| holder.url.to_owned()))
@@ -206,7 +211,8 @@ mod tests {
         let stored = stored.typed::<Service>().unwrap();
         assert_eq!(with_spec(Service::clone(&stored), ip).spec, stored.spec);
 
-        let addresses = Addresses::Floating { ip, node: Some("a".to_owned()), draining: None };
+        let addresses =
+            Addresses::Floating { ip, node: Some("a".to_owned()), draining: None, command: None };
         let outcome = Outcome { addresses, problem: None };
         let assigned = status::with_summary(&stored, Some(&outcome), ASSIGNED);
         let stored = context.update_status(&assigned).await.unwrap().typed::<Service>().unwrap();
