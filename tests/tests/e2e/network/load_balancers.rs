@@ -28,13 +28,13 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-const PORT: u16 = 9000;
+pub(super) const PORT: u16 = 9000;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) type Stream = BufReader<TcpStream>;
 
 /// An unused address of the hosts' LAN.
-fn lan_address(cluster: &TestCluster, last: u8) -> Result<Ipv4Addr> {
+pub(super) fn lan_address(cluster: &TestCluster, last: u8) -> Result<Ipv4Addr> {
     let [a, b, c, _] = cluster.hosts().context("no hosts")?.gateway().octets();
     Ok(Ipv4Addr::new(a, b, c, last))
 }
@@ -48,7 +48,7 @@ async fn set_pool(cluster: &TestCluster, addresses: &str) -> Result<()> {
 }
 
 /// Creates the pool and an echo server on each node, which is never evicted.
-async fn prepare(cluster: &TestCluster) -> Result<()> {
+pub(super) async fn prepare(cluster: &TestCluster) -> Result<()> {
     set_pool(cluster, &format!("{}-{}", lan_address(cluster, 200)?, lan_address(cluster, 203)?))
         .await?;
     let echo = shell("c", "exec busybox nc -ll -p 9000 -e busybox cat");
@@ -59,7 +59,7 @@ async fn prepare(cluster: &TestCluster) -> Result<()> {
     cluster.wait_pods_ready("app=echo", 2).await.map(drop)
 }
 
-async fn get(cluster: &TestCluster, name: &str) -> Result<Service> {
+pub(super) async fn get(cluster: &TestCluster, name: &str) -> Result<Service> {
     Ok(serde_json::from_value(cluster.json(&["get", "service", name]).await?)?)
 }
 
@@ -83,7 +83,7 @@ async fn load_balancer(
     cluster.wait("the floating address answers", answers).await
 }
 
-async fn connect(address: SocketAddr) -> Result<Stream> {
+pub(super) async fn connect(address: SocketAddr) -> Result<Stream> {
     let mut stream = BufReader::new(timeout(TIMEOUT, TcpStream::connect(address)).await??);
     echo(&mut stream).await?;
     Ok(stream)

@@ -1,5 +1,6 @@
 //! Pod networking, Services and DNS.
 
+mod address_commands;
 mod dns;
 mod https;
 mod ingress;
@@ -17,6 +18,11 @@ use quorate_testkit::Options;
 
 use self::ingress::traefik_follows_a_ca_rotation;
 use crate::masters::in_cluster::pods_leave_a_frozen_master;
+
+#[test]
+fn address_commands() -> Result<()> {
+    suite::run(Options { masters: 3, nodes: 2, ..own_machines() }, [address_commands::cases()])
+}
 
 #[test]
 fn dns_and_overlay() -> Result<()> {
