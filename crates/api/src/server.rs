@@ -12,6 +12,8 @@ use quorate_dashboard::Dashboard;
 use quorate_dispatcher::{ImagesService, NodesService, Shared};
 use quorate_etcd_api as etcd;
 use quorate_etcd_api::{Etcd, EtcdOptions, GatewayLayer};
+use quorate_health::Subject;
+use quorate_health::control_plane::codes::ISSUER_UNREACHABLE;
 use quorate_host::Bound;
 use quorate_metrics::Collect;
 use quorate_monitor::notify::Sender;
@@ -379,6 +381,7 @@ impl Server {
 
     /// Task "monitor": runs until the guard is dropped, so it also answers while requests drain.
     /// Task "ingress checks" ends with it. If that one dies, its findings no longer change.
+    /// So does task "issuer keys". If that one dies, only the other masters refresh them.
     fn start_monitor(&self, nodes: &NodesService, auth: &Arc<Auth>, rest: &Rest) -> DropGuard {
         let observer = Arc::new(Observer::new(self.cluster(auth), nodes.shared()));
         let (monitor, stop) = (self.monitor(), CancellationToken::new());
@@ -387,6 +390,15 @@ impl Server {
         let (watches, agents) = (Arc::clone(&rest.ingress_watches), Agents(nodes.shared()));
         let checks = ingress::run(self.monitor(), self.registry.clone(), watches, agents);
         tokio::spawn(stop.clone().run_until_cancelled_owned(Box::pin(checks)));
+        let (auth, monitor, name) = (Arc::clone(auth), self.monitor(), self.store.status().name);
+        let report = move |failures: Vec<String>| {
+            let finding = |text: String| {
+                ISSUER_UNREACHABLE.finding(Subject::cluster(), format!("{name} {text}"))
+            };
+            monitor.set_own_findings("issuers", failures.into_iter().map(finding).collect());
+        };
+        let keys = async move { auth.refresh_issuer_keys(report).await };
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Box::pin(keys)));
         stop.drop_guard()
     }
 

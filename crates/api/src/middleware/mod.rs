@@ -6,6 +6,7 @@ mod audit;
 mod body_timeout;
 mod metrics;
 mod origin_check;
+mod validity;
 mod write_timeout;
 
 use std::pin::Pin;
@@ -20,7 +21,7 @@ use axum::response::IntoResponse as _;
 use quorate_dashboard as ui;
 use quorate_etcd_api as etcd;
 use quorate_registry::Registry;
-use quorate_serve::auth::{Attributes, Auth, Caller, MASTERS, Peer, Target};
+use quorate_serve::auth::{Attributes, Auth, Caller, MASTERS, Peer, Rejection, Target, Validity};
 use quorate_serve::concurrency::{Classifier, Metrics, Overloaded, Permit, Schema};
 use quorate_serve::connections::{Connection, is_etcd_kv};
 use quorate_serve::error::{status, unavailable};
@@ -149,15 +150,18 @@ impl RequestClass {
         StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", text).into_response()
     }
 
-    /// The response for a request that cannot be authorized yet because the RBAC cache has not
-    /// synced.
-    fn not_ready(&self, auth: &Auth) -> Response<Body> {
-        let text = "RBAC cache not synced yet; retry";
+    fn retry(&self, text: &str) -> Response<Body> {
         if self.grpc {
             return unavailable(text).into_http();
         }
-        if auth.age() < SYNC_GRACE {
-            return StatusError::unavailable(text).into_response();
+        StatusError::unavailable(text).into_response()
+    }
+
+    /// The response for a request that cannot be authorized yet because the RBAC cache has not
+    /// synced.
+    fn not_ready(&self, auth: &Auth) -> Response<Body> {
+        if self.grpc || auth.age() < SYNC_GRACE {
+            return self.retry("RBAC cache not synced yet; retry");
         }
         // Omit Retry-After, so that kubectl reports the error instead of retrying ten times.
         let text = "this master has not reached a quorum since it started; see `quorate status`";
@@ -273,13 +277,14 @@ where
         metrics.requests.inc();
         let observation = Observation::start(&self.shared.by_route, &class, &request);
         let mut entry = AuditEntry::new(&request, &class, self.shared.audit.as_ref());
-        if let Err(mut refused) =
-            authenticate(&self.shared.auth, &class, &request, &mut entry.caller)
-        {
-            metrics.failed.inc();
-            entry.refused(&mut refused, &class);
-            return Box::pin(async move { Ok(observation.finish(*refused)) });
-        }
+        let valid = match authenticate(&self.shared.auth, &class, &request, &mut entry.caller) {
+            Ok(valid) => valid.and_then(|valid| validity::Limit::of(&request, valid)),
+            Err(mut refused) => {
+                metrics.failed.inc();
+                entry.refused(&mut refused, &class);
+                return Box::pin(async move { Ok(observation.finish(*refused)) });
+            }
+        };
         let counted = entry.caller.as_ref().filter(|_| class.is_limited(request.uri().path()));
         let (permit, schema) = counted.map(|it| self.shared.admit(&class, &request, it)).unzip();
         let (mut permit, schema) = (permit.transpose(), schema.flatten());
@@ -290,7 +295,7 @@ where
         if let Some(caller) = &entry.caller {
             identify(&mut request, &class, caller);
         }
-        let request = request.map(|body| class.body(body));
+        let request = request.map(|body| validity::request(class.body(body), valid.as_deref()));
         // Use the service that `poll_ready` was called on, and leave the clone in its place.
         let spare = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, spare);
@@ -326,13 +331,14 @@ where
             let response = if failed { reword(response, path) } else { response };
             let response = entry.answered(name_schema(observation.finish(response)), &class);
             // A stream is open until its body is dropped, not until its headers are sent.
-            Ok(if class.stream && !failed {
+            let response = if class.stream && !failed {
                 attach_guard(response, permit.map(Permit::without_seat))
             } else if write_timeout::is_large(&response) {
                 write_timeout::with_timeout(response, connection, permit)
             } else {
                 response
-            })
+            };
+            Ok(validity::response(response, valid, class.grpc))
         })
     }
 }
@@ -360,23 +366,25 @@ fn authenticate<B>(
     class: &RequestClass,
     request: &Request<B>,
     caller: &mut Option<Caller>,
-) -> Result<(), Box<Response<Body>>> {
+) -> Result<Option<Validity>, Box<Response<Body>>> {
     let peer = request.extensions().get::<Arc<Peer>>();
     if !class.public && peer.is_some_and(|peer| peer.plain) {
         origin_check::check(request).map_err(|text| Box::new(class.forbidden(&text)))?;
     }
     if let Some(refusal) = peer.and_then(|peer| peer.refusal()) {
         let refused = || Box::new(class.unknown_caller(&refusal.to_string()));
-        return if class.public { Ok(()) } else { Err(refused()) };
+        return if class.public { Ok(None) } else { Err(refused()) };
     }
     let refuse = |refusal: Response<Body>| {
         Box::new(if auth.has_caught_up() { refusal } else { class.not_ready(auth) })
     };
     let refused = |text: String| refuse(class.forbidden(&text));
-    let known = peer.and_then(|peer| auth.authenticate(peer, request.headers()));
-    let Some(user) = known else {
-        let refused = || refuse(class.unknown_caller("Unauthorized"));
-        return if class.public { Ok(()) } else { Err(refused()) };
+    let known = peer.map(|peer| auth.authenticate(peer, request.headers()));
+    let (user, valid) = match known.unwrap_or(Err(Rejection::Unknown)) {
+        Ok(known) => known,
+        Err(_) if class.public => return Ok(None),
+        Err(why @ Rejection::FetchingKeys) => return Err(refuse(class.retry(&why.to_string()))),
+        Err(why) => return Err(refuse(class.unknown_caller(&why.to_string()))),
     };
     // Some routes are authorized as the gRPC methods that they correspond to.
     let path = request.uri().path();
@@ -398,7 +406,7 @@ fn authenticate<B>(
         let verb = request.method().as_str().to_ascii_lowercase();
         auth.require(&caller.user, &Attributes::path(&verb, path)).map_err(refused)?;
     }
-    Ok(())
+    Ok(valid)
 }
 
 /// Rewrites tonic's OUT_OF_RANGE for an oversized message, because in this API that code means a

@@ -108,8 +108,12 @@ impl Controller for ClusterConfigs {
             config.spec.keep_secrets_on_nodes = last.spec.keep_secrets_on_nodes;
             config.spec.backup.clone_from(&last.spec.backup);
             config.spec.ipv6 = last.spec.ipv6;
+            config.spec.authentication.clone_from(&last.spec.authentication);
             config.status.acme.clone_from(&last.status.acme);
+            config.status.issuers.clone_from(&last.status.issuers);
         }
+        let issuers = || config.spec.authentication.iter().flat_map(|it| &it.jwt);
+        config.status.issuers.retain(|keys| issuers().any(|jwt| jwt.issuer.url == keys.url));
         config.status.observed_generation = config.metadata.generation.or(Some(1));
         Box::pin(self.sync_network(&mut config)).await?;
         // Invariant: spec and status are one write, so no leader takes our change for a user's.

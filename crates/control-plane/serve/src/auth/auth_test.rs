@@ -426,15 +426,15 @@ async fn authenticates_and_impersonates_callers() {
     let f = fixture().await;
     let none = HeaderMap::new();
     let shown = certified("jane", "dev");
-    let jane = f.auth.authenticate(&shown, &none).unwrap();
+    let (jane, _) = f.auth.authenticate(&shown, &none).unwrap();
     assert_eq!((jane.name.as_str(), jane.is_in("dev")), ("jane", true));
     assert!(jane.is_in("system:authenticated"));
-    assert!(f.auth.authenticate(&Peer::default(), &none).is_none());
+    assert!(f.auth.authenticate(&Peer::default(), &none).is_err());
     let mut headers = HeaderMap::new();
     headers.insert("authorization", HeaderValue::from_static("Bearer nonsense"));
-    assert!(f.auth.authenticate(&Peer::default(), &headers).is_none());
+    assert!(f.auth.authenticate(&Peer::default(), &headers).is_err());
     let plain = Peer::plain();
-    assert!(f.auth.authenticate(&plain, &none).unwrap().is_in(MASTERS));
+    assert!(f.auth.authenticate(&plain, &none).unwrap().0.is_in(MASTERS));
     // Impersonation requires the `impersonate` permission.
     headers.insert("impersonate-user", HeaderValue::from_static("joe"));
     headers.insert("impersonate-group", HeaderValue::from_static("ops"));

@@ -20,6 +20,7 @@ mod grpc;
 mod impersonate;
 mod issuer;
 mod node;
+mod oidc;
 mod operations;
 mod peer;
 mod policy_params;
@@ -32,6 +33,7 @@ mod token_admission;
 mod user_info;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +44,7 @@ use quorate_registry::{Admission, Consistency, Registry, RegistryError};
 
 pub use grpc::GROUP;
 pub use issuer::{ISSUER_CONFIGURATION_PATH, KEY_SET_PATH, issuer_configuration};
+pub use oidc::{Rejection, Validity};
 pub use peer::Peer;
 pub use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
 pub use review::Review;
@@ -190,13 +193,15 @@ pub struct Decision {
 pub struct Auth {
     registry: Registry,
     tokens: token::Tokens,
+    issuers: Arc<oidc::Issuers>,
     started: Instant,
 }
 
 impl Auth {
     pub fn new(registry: Registry) -> Self {
         let tokens = token::Tokens::new(registry.clone());
-        Self { registry, tokens, started: Instant::now() }
+        let issuers = oidc::Issuers::new(registry.clone());
+        Self { registry, tokens, issuers, started: Instant::now() }
     }
 
     /// Time since the server started.
@@ -204,13 +209,30 @@ impl Auth {
         self.started.elapsed()
     }
 
-    /// Authenticates a request; `None` if credentials are missing or invalid. A client certificate
-    /// takes precedence over a token.
-    pub fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Option<Arc<User>> {
+    /// Authenticates a request. A client certificate takes precedence over a token. With an ID token,
+    /// the request must not outlast the [`Validity`].
+    ///
+    /// # Errors
+    /// If credentials are missing or invalid.
+    pub fn authenticate(
+        &self,
+        peer: &Peer,
+        headers: &HeaderMap,
+    ) -> Result<(Arc<User>, Option<Validity>), Rejection> {
         if let Some(user) = &peer.user {
-            return Some(Arc::clone(user));
+            return Ok((Arc::clone(user), None));
         }
-        self.tokens.authenticate(&bearer::token(headers)?).ok().map(Arc::new)
+        let token = bearer::token(headers).ok_or(Rejection::Unknown)?;
+        if let Some(found) = self.issuers.authenticate(&token) {
+            return found.map(|(user, validity)| (Arc::new(user), Some(validity)));
+        }
+        let user = self.tokens.authenticate(&token).map_err(|_| Rejection::Unknown)?;
+        Ok((Arc::new(user), None))
+    }
+
+    /// Keeps the keys of the OIDC issuers current. `report` gets this master's failures to do so.
+    pub async fn refresh_issuer_keys(&self, report: impl Fn(Vec<String>)) -> Infallible {
+        self.issuers.refresh(report).await
     }
 
     /// Authorizes and applies the `Impersonate-User`, `Impersonate-Group`, `Impersonate-Uid` and

@@ -181,11 +181,18 @@ impl Auth {
             none if none.is_empty() => vec![super::token::AUDIENCE.to_owned()],
             some => some,
         };
-        match self.tokens.check(&text(spec, "token"), &wanted) {
+        let (token, own) = (text(spec, "token"), super::token::AUDIENCE.to_owned());
+        // An ID token is a credential for this API, and for no other audience.
+        let id_token = wanted.contains(&own).then(|| self.issuers.authenticate(&token));
+        let checked = match id_token.flatten() {
+            Some(found) => found.map(|(user, _)| (user, vec![own])).map_err(|it| it.to_string()),
+            None => self.tokens.check(&token, &wanted).map_err(|it| it.to_string()),
+        };
+        match checked {
             Ok((user, audiences)) => {
                 json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
             }
-            Err(error) => json!({"authenticated": false, "error": error.to_string()}),
+            Err(error) => json!({"authenticated": false, "error": error}),
         }
     }
 }

@@ -190,16 +190,22 @@ where
     }
     let handshake = timeout_at(deadline, Box::pin(gate.accept(stream)));
     let (stream, presented) = handshake.await??;
-    let peer = presented.map(|presented| Peer::certified(presented, gate)).unwrap_or_default();
-    http(Severable::new(stream, invalidated(&peer)), peer, service, calls, end).await
+    let mut peer = presented.map(|presented| Peer::certified(presented, gate)).unwrap_or_default();
+    http(Severable::new(stream, invalidated(&mut peer)), peer, service, calls, end).await
 }
 
 /// Resolves when the connection must close because its certificate is revoked or expired, or its CA
-/// is no longer trusted.
-fn invalidated(peer: &Peer) -> impl Future<Output = String> + use<> {
+/// is no longer trusted, or because the ID token that has upgraded it is no longer valid.
+fn invalidated(peer: &mut Peer) -> impl Future<Output = String> + use<> {
     let (certificate, refused) = (peer.certificate.clone(), peer.refusal().is_some());
+    let (closer, mut ends) = mpsc::channel(1);
+    peer.closer = Some(closer);
     async move {
-        let Some((presented, gate)) = certificate else { return std::future::pending().await };
+        let Some((presented, gate)) = certificate else {
+            let Some(end) = ends.recv().await else { return std::future::pending().await };
+            end.await;
+            return "the ID token has expired, or is no longer accepted".to_owned();
+        };
         if refused {
             tokio::time::sleep(REFUSED_LINGER).await;
         }

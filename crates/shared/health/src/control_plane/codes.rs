@@ -268,6 +268,13 @@ define_codes! {
                  ipv6.api off",
     }
 
+    ISSUER_UNREACHABLE("IssuerUnreachable", Warning) {
+        meaning: "A master cannot refresh the keys of an OIDC issuer. Tokens that are signed with \
+                  known keys, and all certificates, keep working.",
+        remedy: "check the provider, the masters' network and spec.authentication of the \
+                 ClusterConfig (docs/sso.md)",
+    }
+
     STANDBY_DOWN("StandbyDown", Warning) {
         meaning: "A standby does not respond, so it cannot replace a voter. A lost voter is a \
                   standby while another has its vote.",

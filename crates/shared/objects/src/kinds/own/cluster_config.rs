@@ -1,6 +1,7 @@
 //! ClusterConfig kind: its types, validation and table columns.
 
 use jiff::Timestamp;
+use quorate_oidc::{Authentication, Key};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +43,9 @@ pub struct Spec {
     /// for its endpoint and bucket. Needs cluster version 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSpec>,
+    /// Single sign-on: the issuers whose ID tokens masters accept. Needs cluster version 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub authentication: Option<Authentication>,
     /// What also answers on the machines' IPv6 addresses. Check first that their firewalls cover IPv6.
     /// Needs cluster version 5.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,6 +108,25 @@ pub struct Status {
     pub observed_generation: Option<i64>,
     pub acme: AcmeStatus,
     pub pod_network: NetworkStatus,
+    /// The keys that the issuers of spec.authentication have last published.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub issuers: Vec<IssuerKeys>,
+}
+
+impl Status {
+    #[must_use]
+    pub fn keys_of(&self, issuer: &str) -> &[Key] {
+        let found = self.issuers.iter().find(|one| one.url == issuer);
+        found.map(|one| one.keys.as_slice()).unwrap_or_default()
+    }
+}
+
+/// The public keys that verify an issuer's tokens.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct IssuerKeys {
+    pub url: String,
+    pub keys: Vec<Key>,
 }
 
 /// The state of ACME.
@@ -145,6 +168,9 @@ impl Typed for ClusterConfig {
         errors.one_of("metadata.name", self.metadata.name.as_deref(), &[NAME]);
         if let Some(backup) = &self.spec.backup {
             backup.validate(errors);
+        }
+        for found in self.spec.authentication.iter().flat_map(Authentication::problems) {
+            errors.invalid(format!("spec.authentication.{}", found.field), found.value, found.rule);
         }
         let Some(acme) = &self.spec.acme else { return };
         if !acme.directory.starts_with("https://") {
