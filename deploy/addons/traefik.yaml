@@ -126,6 +126,9 @@ spec:
         # The time for a whole request. The default, 60 s, cuts off uploads.
         - --entryPoints.web.transport.respondingTimeouts.readTimeout=1h
         - --entryPoints.websecure.transport.respondingTimeouts.readTimeout=1h
+        # The node's IPv6 relay names its visitors. It connects from inside the pod, from this address.
+        - --entryPoints.web.proxyProtocol.trustedIPs=127.0.0.6/32
+        - --entryPoints.websecure.proxyProtocol.trustedIPs=127.0.0.6/32
         - --entryPoints.traefik.address=:8080
         - --ping=true
         # Traefik connects to pod IPs, and without a quorum it does not learn that a node has died.

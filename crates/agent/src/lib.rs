@@ -56,6 +56,7 @@ pub use log_links::remove_dangling as remove_dangling_log_links;
 pub use node::parse_taint;
 pub use pods::volumes::remove_all as remove_pod_files;
 pub use quorate_network::dns::{DnsOptions, run_dns};
+pub use quorate_network::edge::run_edge;
 pub use quorate_network::inputs::AvoidedMasters;
 pub use quorate_node_fs::safe_path::remove as remove_tree;
 pub use quorate_resources::eviction::thresholds::Thresholds;

@@ -4,6 +4,7 @@ mod agent;
 mod chaos;
 mod commands;
 mod dns;
+mod edge;
 mod endpoint;
 mod fault;
 #[cfg(feature = "fault-injection")]
@@ -50,6 +51,9 @@ enum Command {
     /// Run a node's DNS server; the agent starts it
     #[command(hide = true)]
     Dns(dns::DnsArgs),
+    /// Run a node's IPv6 relay; the agent starts it
+    #[command(hide = true)]
+    Edge(edge::EdgeArgs),
     /// Enforce the leases of a node's fenced pods; the agent starts it
     #[command(hide = true)]
     Fence(fence::FenceArgs),
@@ -88,6 +92,7 @@ fn main() -> ExitCode {
     }
     match &cli.command {
         Command::Dns(args) => return dns::run(args),
+        Command::Edge(args) => return edge::run(args),
         Command::Fence(args) => return fence::run(args),
         Command::Fault(args) => return fault::run(args),
         Command::FailoverProxy(args) => return failover_proxy::run(args),
@@ -110,7 +115,11 @@ fn main() -> ExitCode {
         match cli.command {
             Command::Master(args) => daemon(args.log, master::run(args.master)).await,
             Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
-            Command::Dns(_) | Command::Fence(_) | Command::Fault(_) | Command::FailoverProxy(_) => {
+            Command::Dns(_)
+            | Command::Edge(_)
+            | Command::Fence(_)
+            | Command::Fault(_)
+            | Command::FailoverProxy(_) => {
                 unreachable!("it has its own runtime")
             }
             Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,

@@ -17,6 +17,7 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "dns",
     "doctor",
     "down",
+    "edge",
     "endpoint",
     "fault",
     "fence",

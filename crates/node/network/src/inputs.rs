@@ -36,7 +36,7 @@ pub struct NetworkOptions {
     pub mtu: Option<u32>,
     /// CIDRs that restrict which of the host's other addresses serve NodePorts and load balancers.
     pub nodeport_addresses: Vec<Ipv4Net>,
-    /// The program that runs the DNS server; `None` runs none.
+    /// The program that runs the DNS server and the IPv6 relay; `None` runs neither.
     pub dns_program: Option<PathBuf>,
 }
 

@@ -7,6 +7,7 @@ mod check;
 pub mod command;
 pub mod condition;
 pub mod dns;
+pub mod edge;
 pub mod floating;
 mod health_check;
 pub mod host;

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::bridge::{self, NetworkState};
 use super::check::{Api, Check};
 use super::dns::ClusterDns;
+use super::edge;
 use super::floating::{Assigned, Floating, Provider};
 use super::health_check::{self, Checks, HealthChecks};
 use super::host::{Host, HostState};
@@ -281,6 +282,9 @@ impl NetworkManager {
         let checks = self.health_checks.subscribe();
         let checks = HealthChecks { node_address, checks, problems: problems() };
         tokio::spawn(checks.run(cancel.clone()));
+        if let Some(edge) = edge::Supervisor::new(inputs, self.table.subscribe()) {
+            tokio::spawn(cancel.clone().run_until_cancelled_owned(edge.run(problems())));
+        }
         tokio::spawn(Proxy::new(cluster, listeners, unbound).run(cancel))
     }
 

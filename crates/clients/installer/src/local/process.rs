@@ -67,7 +67,7 @@ fn command_line(pid: u32) -> Option<Vec<String>> {
 }
 
 fn owns(args: &[String], data_dir: &Path) -> bool {
-    let verbs = ["master", "agent", "endpoint", "dns"];
+    let verbs = ["master", "agent", "endpoint", "dns", "edge"];
     let daemon = args.get(1).is_some_and(|verb| verbs.contains(&verb.as_str()));
     daemon && args.windows(2).any(|pair| pair[0] == "--data-dir" && Path::new(&pair[1]) == data_dir)
 }
@@ -105,15 +105,18 @@ pub async fn stop(targets: &[Target<'_>], grace: Duration) -> Result<Vec<String>
     Ok(left.iter().map(|target| target.name.to_owned()).collect())
 }
 
-/// Stops the DNS servers that an agent with this data directory has left running. The agent must
-/// have exited, or it starts another.
+/// Stops the DNS servers and IPv6 relays that an agent with this data directory has left running. The
+/// agent must have exited, or it starts another.
 ///
 /// # Errors
 /// As [`stop`].
 pub async fn stop_dns(agent_dir: &Path) -> Result<()> {
-    let Ok(dir) = agent_dir.canonicalize().map(|dir| dir.join("dns")) else { return Ok(()) };
-    let servers: Vec<Target<'_>> =
-        find_all(&dir).map(|pid| Target { name: "the DNS server", pid, data_dir: &dir }).collect();
+    let Ok(dir) = agent_dir.canonicalize() else { return Ok(()) };
+    let dirs = [("the DNS server", dir.join("dns")), ("the IPv6 relay", dir.join("edge"))];
+    let mut servers = Vec::new();
+    for (name, data_dir) in &dirs {
+        servers.extend(find_all(data_dir).map(|pid| Target { name, pid, data_dir }));
+    }
     stop(&servers, DNS_SHUTDOWN_GRACE).await.map(drop)
 }
 

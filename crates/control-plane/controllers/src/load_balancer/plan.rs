@@ -8,15 +8,15 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Service, ServiceSpec};
-use quorate_objects::load_balancer::{AddressCommand, announcer, condition, floating_address};
+use quorate_objects::load_balancer::{
+    AddressCommand, EXCLUDED, announcer, condition, floating_address,
+};
 use quorate_objects::node;
 use quorate_objects::node_features::{Feature, supports};
 
 use super::pool::{NAME, NAMESPACE, Pool, quoted};
 use super::status::{Addresses, DRAINING, NO_NODES, Outcome, Problem, READY, ingress, managed};
 
-/// Kubernetes' label for nodes that load balancers leave out.
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 pub const HOLLOW: &str = "quorate.dev/hollow";
 
 pub struct Inputs<'a> {

@@ -26,6 +26,7 @@ use quorate_netlink::local_addresses;
 
 pub use self::compose::{sandbox_resolver, with_own_names};
 pub use self::files::prepare;
+pub(crate) use self::files::replace;
 pub use self::process::{DnsOptions, run_dns};
 pub use self::records::fittest;
 pub use self::supervisor::ClusterDns;

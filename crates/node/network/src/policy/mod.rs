@@ -25,6 +25,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+pub(crate) use self::ruleset::outside_sources;
 use self::ruleset::{Direction, PodNetwork, Sandbox};
 use self::table::KernelTable;
 use super::RESYNC_INTERVAL;

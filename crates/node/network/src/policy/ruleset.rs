@@ -5,11 +5,11 @@
 //! Pods appear only as set elements, so their changes leave the chains alone. The node's own
 //! connections to its pods pass no forward hook, and are therefore always allowed.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
+use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_assignments::policies::{PeerGroup, Policies, Policy};
 use quorate_objects::net::Ipv4Net;
@@ -72,6 +72,32 @@ pub fn isolation(policies: &Policies, pod: &Pod) -> Vec<Direction> {
         all.any(|policy| direction.is_restricted_by(policy) && policy.selects(pod))
     };
     Direction::BOTH.into_iter().filter(isolates).collect()
+}
+
+/// The ipBlocks from which the policies admit TCP connections to `address` of a pod; `None` if they
+/// admit every client.
+pub fn outside_sources(
+    policies: &Policies,
+    pod: &Pod,
+    address: SocketAddrV4,
+) -> Option<Vec<IPBlock>> {
+    let isolates = |it: &&Policy| Direction::Ingress.is_restricted_by(it) && it.selects(pod);
+    let selecting: Vec<&Policy> = policies.by_name.values().filter(isolates).collect();
+    let named = destination(*address.ip(), "TCP", address.port()).unwrap_or_default();
+    let mut blocks = Vec::new();
+    for rule in selecting.iter().flat_map(|policy| rules(policies, policy, Direction::Ingress)) {
+        let has_port = rule.ports.is_empty()
+            || contains(&rule.port_ranges("TCP"), address.port().into())
+            || rule.local_named_ports(&[(*address.ip(), pod)]).contains(&named);
+        if !has_port {
+            continue;
+        }
+        if rule.peers.is_empty() {
+            return None;
+        }
+        blocks.extend(rule.peers.iter().filter_map(|peer| peer.ip_block.clone()));
+    }
+    (!selecting.is_empty()).then_some(blocks)
 }
 
 /// A running sandbox.

@@ -26,6 +26,9 @@ pub const SPECIAL_NETWORKS: [(Ipv4Addr, u8); 4] = [
 /// The default ports of masters and of the overlay, which no Service gets on a machine's address.
 pub const RESERVED_PORTS: [(u16, &str); 3] = [(7001, "TCP"), (7101, "TCP"), (7201, "UDP")];
 
+/// The label of the nodes that serve no load balancer.
+pub const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
 /// The predecessor of `spec.loadBalancerSourceRanges`, which overrides it.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
