@@ -4,9 +4,7 @@
 #![no_main]
 
 mod dns;
-// Private modules that depend on nothing else in their crates.
-#[path = "../../crates/control-plane/serve/src/connections/h2_authority.rs"]
-mod h2_authority;
+// A private module that depends on nothing else in its crate.
 #[allow(dead_code)]
 #[path = "../../crates/shared/pod-streams/src/spdy.rs"]
 mod spdy;
@@ -100,7 +98,7 @@ fn spdy(input: &[u8]) {
 fn hpack(input: &[u8]) {
     fn read(connection: impl AsyncRead + Unpin) -> Vec<u8> {
         let mut output = Vec::new();
-        let mut rewrite = h2_authority::AuthorityRewrite::new(connection, Arc::default());
+        let mut rewrite = quorate_net_util::AuthorityRewrite::new(connection, Arc::default());
         rewrite.read_to_end(&mut output).now_or_never().expect("never blocks").expect("no error");
         output
     }

@@ -1,7 +1,9 @@
 //! Network helpers shared by clients and servers: retry classification, backoff, host reachability
-//! probes, cross-origin checks, HTTP/1.1 client connections, and connections that can be severed.
+//! probes, cross-origin checks, HTTP/1.1 client connections, connections that can be severed, and
+//! the repair of invalid HTTP/2 authorities.
 
 mod backoff;
+mod h2_authority;
 pub mod http1;
 mod origin;
 mod probe;
@@ -10,6 +12,7 @@ mod retry_after;
 mod severable;
 
 pub use backoff::Backoff;
+pub use h2_authority::AuthorityRewrite;
 pub use origin::{CrossOrigin, check_origin};
 pub use probe::ProbeResult;
 pub use retry::never_sent;

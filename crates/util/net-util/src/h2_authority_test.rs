@@ -35,7 +35,7 @@ fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn rewrites_url_authority_in_every_request() {
+async fn rewrites_invalid_authority_in_every_request() {
     let good = headers(b"localhost");
     let traffic = |block: &[u8]| {
         connection(&[
@@ -46,7 +46,11 @@ async fn rewrites_url_authority_in_every_request() {
             frame(1, 4, &good),
         ])
     };
-    for bad in [headers(b"http://127.0.0.1:7001"), headers(b"https://m1:7001"), coded()] {
+    let urls = [headers(b"http://127.0.0.1:7001"), headers(b"https://m1:7001"), coded()];
+    let paths = [headers(b"/var/kubelet.sock"), headers(b"%2Fvar%2Fkubelet.sock")];
+    // "/a" and "%a", Huffman coded ('/' 011000, '%' 010101).
+    let coded_paths = [0x60, 0x54].map(|first| vec![0x83, 0x41, 0x82, first, 0x7f, 0x86]);
+    for bad in urls.into_iter().chain(paths).chain(coded_paths) {
         for piece in [1, 7, 10_000] {
             assert_eq!(read(&traffic(&bad), piece).await, traffic(&good), "in pieces of {piece}");
         }

@@ -1,9 +1,10 @@
-//! HTTP/2 `:authority` rewrite, for clients that send a full URL in that header.
+//! HTTP/2 `:authority` rewrite, for clients that send a URL or a path in that header.
 //!
 //! etcd's clientv3 3.4, and so Debian's etcdctl, sends `http://127.0.0.1:7001` there in
-//! single-endpoint calls (status, defragment, hashes). Go's server accepts that; hyper rejects it,
-//! as RFC 9113 requires. So the value is replaced before hyper sees it. If the first request on a
-//! connection has a valid authority, the rest is passed through: a client always uses the same one.
+//! single-endpoint calls (status, defragment, hashes), and device plugins send the path of a Unix
+//! socket. Go's server accepts both; hyper rejects them, as RFC 9113 requires. So the value is
+//! replaced before hyper sees it. If the first request on a connection has a valid authority, the
+//! rest is passed through: a client always uses the same one.
 
 use std::io;
 use std::pin::Pin;
@@ -13,6 +14,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
+use tonic::transport::server::Connected;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
@@ -38,8 +40,8 @@ enum Mode {
     Pass,
 }
 
-/// A connection whose incoming `:authority` headers are rewritten if they contain a URL.
-pub(crate) struct AuthorityRewrite<I> {
+/// A connection whose incoming `:authority` headers are rewritten if they contain a URL or a path.
+pub struct AuthorityRewrite<I> {
     inner: I,
     mode: Mode,
     known: Arc<Notify>,
@@ -120,6 +122,14 @@ impl<I> AuthorityRewrite<I> {
     }
 }
 
+impl<I: Connected> Connected for AuthorityRewrite<I> {
+    type ConnectInfo = I::ConnectInfo;
+
+    fn connect_info(&self) -> Self::ConnectInfo {
+        self.inner.connect_info()
+    }
+}
+
 impl<I: AsyncRead + Unpin> AsyncRead for AuthorityRewrite<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -183,7 +193,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for AuthorityRewrite<I> {
     }
 }
 
-/// Rewrites a HEADERS frame whose `:authority` is a URL; `None` for any other frame.
+/// Rewrites a HEADERS frame whose `:authority` is a URL or a path; `None` for any other frame.
 fn rewritten(frame: &[u8]) -> Option<Vec<u8>> {
     let flags = frame[4];
     let mut at = FRAME_HEADER + usize::from(flags & PADDED != 0);
@@ -205,7 +215,7 @@ struct Block<'b> {
 }
 
 impl Block<'_> {
-    /// The byte range of the `:authority` value, if it is a URL.
+    /// The byte range of the `:authority` value, if it is a URL or a path.
     fn find_url(&mut self) -> Option<(usize, usize)> {
         loop {
             let kind = *self.bytes.get(self.at)?;
@@ -224,7 +234,7 @@ impl Block<'_> {
             }
             let from = self.at;
             let (huffman, text) = self.string()?;
-            if index == AUTHORITY && is_url(huffman, text) {
+            if index == AUTHORITY && (is_url(huffman, text) || is_path(huffman, text)) {
                 return Some((from, self.at));
             }
         }
@@ -269,6 +279,14 @@ fn is_url(huffman: bool, text: &[u8]) -> bool {
         [0x9d, 0x29, 0xad, 0x17, 0x18, rest, ..] => rest & 0xfc == 0x60,
         _ => false,
     }
+}
+
+/// Whether the value starts with `/`, or with the `%` of an escaped one. Each has a Huffman code of
+/// six bits.
+fn is_path(huffman: bool, text: &[u8]) -> bool {
+    text.first().is_some_and(|first| {
+        if huffman { matches!(first >> 2, 0x18 | 0x15) } else { matches!(first, b'/' | b'%') }
+    })
 }
 
 #[cfg(test)]
