@@ -140,7 +140,10 @@ impl Client {
                 file.live_tls().map_err(|e| ClientError::bad_request(e.to_string()))?;
         }
         let fallback = file.fallback().filter(|_| !file.masters.is_empty());
-        Self::build(&file.urls(), fallback, Arc::default(), options)
+        let over_ipv6 = file.masters.iter().filter(|master| master.url.contains("://["));
+        let ipv6_urls = over_ipv6.map(|master| (master.name.clone(), master.url.clone())).collect();
+        let settings = Arc::new(Settings { ipv6_urls, ..Settings::default() });
+        Self::build(&file.urls(), fallback, settings, options)
     }
 
     /// A client of the cluster and the user that a kubeconfig or a service account describes.

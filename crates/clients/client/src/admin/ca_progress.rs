@@ -118,7 +118,7 @@ impl Client {
             return Err(unavailable("it has been added but has never started"));
         }
         let options = ClientOptions { timeout, attempt_timeout: timeout, ..self.options.clone() };
-        self.with_endpoints(std::slice::from_ref(&member.client_url), options)
+        self.with_endpoints(&[self.pool.settings.url_of(member)], options)
     }
 
     /// Asks every current member.

@@ -112,7 +112,7 @@ pub(super) fn resolve(kubeconfig: &Kubeconfig, name: Option<&str>) -> Result<Con
     };
     let server_name = server_name.map(host_name).transpose()?;
     let (servers, fallback) = servers(cluster, url)?;
-    let settings = Arc::new(Settings { server_name, token, impersonation });
+    let settings = Arc::new(Settings { server_name, token, impersonation, ..Settings::default() });
     Ok(Config { servers, fallback, tls, settings, namespace })
 }
 

@@ -202,7 +202,10 @@ impl Monitor {
         let mut losses = Losses::default();
         loop {
             let client = self.client.borrow().clone();
-            let (answers, round) = Round::measure(Box::pin(client.statuses())).await;
+            let (mut answers, round) = Round::measure(Box::pin(client.statuses())).await;
+            for status in answers.iter_mut().filter_map(|(_, answer)| answer.as_mut().ok()) {
+                client.pool.settings.localize(&mut status.members);
+            }
             self.publish(losses.mark(judge(&answers), &still_replicating(&answers), round));
             let statuses: Vec<_> =
                 answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect();

@@ -1,5 +1,6 @@
 //! A gRPC channel that adds the client's bearer token and impersonation headers to every request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -13,8 +14,9 @@ use tonic::transport::ClientTlsConfig;
 
 use crate::ClientError;
 use crate::token::Token;
+use crate::v1::Member;
 
-/// What a kubeconfig or a service account sets besides URLs and certificates.
+/// What a kubeconfig, a service account or a cluster file sets besides URLs and certificates.
 #[derive(Default)]
 pub(crate) struct Settings {
     /// The name that masters' certificates must have, in place of their URLs' hosts.
@@ -22,9 +24,23 @@ pub(crate) struct Settings {
     pub(crate) token: Option<Token>,
     /// The `Impersonate-*` headers.
     pub(crate) impersonation: HeaderMap,
+    /// The cluster file's URLs that have IPv6 addresses, by master. Masters advertise only IPv4.
+    pub(crate) ipv6_urls: BTreeMap<String, String>,
 }
 
 impl Settings {
+    /// Where this client reaches a member.
+    pub(crate) fn url_of(&self, member: &Member) -> String {
+        self.ipv6_urls.get(&member.name).unwrap_or(&member.client_url).clone()
+    }
+
+    /// Replaces the members' advertised URLs with those at which this client reaches them.
+    pub(crate) fn localize(&self, members: &mut [Member]) {
+        for member in members {
+            member.client_url = self.url_of(member);
+        }
+    }
+
     /// The TLS configuration with these certificates. Without its own, the client presents none.
     pub(crate) fn tls(&self, tls: &Tls) -> ClientTlsConfig {
         let is_anonymous = tls.cert.is_empty() && tls.key.is_empty();
@@ -52,7 +68,7 @@ impl Settings {
 #[derive(Clone)]
 pub(crate) struct Channel {
     inner: tonic::transport::Channel,
-    settings: Arc<Settings>,
+    pub(super) settings: Arc<Settings>,
 }
 
 impl std::fmt::Debug for Channel {

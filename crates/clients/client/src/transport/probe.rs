@@ -49,7 +49,9 @@ impl Target {
     /// A cheap call that needs no quorum and no permission.
     async fn members(&self) -> Result<v1::MembersResponse, Status> {
         let mut cluster = ClusterClient::new(self.channel.clone());
-        Ok(cluster.members(v1::MembersRequest {}).await?.into_inner())
+        let mut response = cluster.members(v1::MembersRequest {}).await?.into_inner();
+        self.channel.settings.localize(&mut response.members);
+        Ok(response)
     }
 
     /// Whether it responds at all; a refusal is a response too.
