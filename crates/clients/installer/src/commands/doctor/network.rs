@@ -1,7 +1,7 @@
 //! Network checks: this machine's address and ports, CIDR overlaps, and round trips to the masters.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -33,6 +33,16 @@ type Network = (String, Ipv4Net);
 /// warning: a new node's may be a NAT address.
 pub fn address(address: Ipv4Addr, required: bool) -> Finding {
     const CHECK: &str = "address";
+    if !address.is_loopback() && has_only_ipv6(&machine_addresses()) {
+        return Finding::new(
+            CHECK,
+            if required { Level::Failure } else { Level::Warning },
+            "this machine has only IPv6 addresses, but masters, nodes and pods use IPv4 between \
+             them",
+            "give each machine an IPv4 address at which the others reach it; a private network or \
+             a VPN will do, and visitors can still use IPv6 (docs/ipv6.md)",
+        );
+    }
     if address.is_unspecified() {
         return Finding::skipped(CHECK, "pass --address to check this machine's address");
     }
@@ -52,6 +62,32 @@ pub fn address(address: Ipv4Addr, required: bool) -> Finding {
         ),
         Ok(_) => Finding::ok(CHECK, format!("{address} belongs to this machine")),
     }
+}
+
+/// With their interfaces; empty if they cannot be listed.
+fn machine_addresses() -> Vec<(String, IpAddr)> {
+    let all = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|one| {
+        let address = one.address?;
+        let v4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
+        let ip = v4.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))?;
+        Some((one.interface_name, ip))
+    });
+    all.collect()
+}
+
+/// Counts only the addresses that other machines could reach, so not those of containers' bridges.
+fn has_only_ipv6(addresses: &[(String, IpAddr)]) -> bool {
+    let is_reachable = |(interface, ip): &&(String, IpAddr)| {
+        let is_link_local = match ip {
+            IpAddr::V4(ip) => ip.is_link_local(),
+            IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        };
+        let is_docker = interface.starts_with("docker")
+            || (interface.starts_with("br-") && interface.len() == "br-0123456789ab".len());
+        !(ip.is_loopback() || is_link_local || is_docker || interface.starts_with("qr"))
+    };
+    let mut reachable = addresses.iter().filter(is_reachable).peekable();
+    reachable.peek().is_some() && reachable.all(|(_, ip)| ip.is_ipv6())
 }
 
 fn port_in_use(level: Level, message: String, port: u16) -> Finding {

@@ -1,6 +1,19 @@
 use super::*;
 
 #[test]
+fn bridges_and_loopback_do_not_count_as_ipv4() {
+    let check = |all: &[(&str, &str)]| {
+        let parse = |(name, ip): &(&str, &str)| ((*name).to_owned(), ip.parse().unwrap());
+        has_only_ipv6(&all.iter().map(parse).collect::<Vec<_>>())
+    };
+    let (local, public) =
+        ([("lo", "127.0.0.1"), ("docker0", "172.17.0.1")], ("eth0", "2001:db8::1"));
+    assert!(check(&[local[0], local[1], public]));
+    assert!(!check(&[public, ("eth1", "10.0.0.2")]));
+    assert!(!check(&[local[0], ("eth0", "fe80::1")]));
+}
+
+#[test]
 fn a_taken_master_port_is_a_failure() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
