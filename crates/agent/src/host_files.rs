@@ -59,7 +59,10 @@ pub fn clean_up_node(data_dir: &Path, keep_data: bool) -> io::Result<()> {
         remove_pod_files(data_dir)?;
         quorate_log_archive::remove_all(data_dir)?;
     }
-    csi::unmount_all(&KubeletDir::new(kubelet_dir.as_deref(), data_dir), data_dir)
+    let kubelet_dir = KubeletDir::new(kubelet_dir.as_deref(), data_dir);
+    csi::unmount_all(&kubelet_dir, data_dir)?;
+    quorate_devices::clean_up(kubelet_dir.path());
+    Ok(())
 }
 
 /// Removes a cluster's containers and networks, and with `volumes` the data of its PVCs. Its agents

@@ -33,6 +33,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Taint;
 use quorate_csi::{Csi, KubeletDir};
+use quorate_devices::DevicePlugins;
 use quorate_network::inputs::NetworkOptions;
 use quorate_objects::fault::Scope;
 use quorate_objects::net::Ipv4Net;
@@ -125,8 +126,8 @@ pub struct AgentOptions {
     pub shutdown_grace_period: Duration,
     /// See [`DEFAULT_LOG_DIR`].
     pub log_dir: PathBuf,
-    /// Directory for the sockets and mounts of CSI drivers. `None` means /var/lib/kubelet for an
-    /// installed agent, and otherwise `kubelet` in the data directory.
+    /// Directory for the sockets and mounts of CSI drivers and device plugins. `None` means
+    /// /var/lib/kubelet for an installed agent, and otherwise `kubelet` in the data directory.
     pub kubelet_dir: Option<PathBuf>,
     /// The expected cluster id; `None` takes it from the data directory or the first master that
     /// responds.
@@ -275,6 +276,7 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
     let machine = Machine {
         data_dir: Some(data_dir.path().to_owned()),
         csi: Some(start_csi(&options, data_dir.path(), &cancel)?),
+        devices: Some(DevicePlugins::start(options.kubelet_directory().path(), &cancel)),
         network: true,
         incarnation: hello.incarnation,
         id,
@@ -372,6 +374,7 @@ async fn run_hollow_nodes(
         let machine = Machine {
             data_dir: None,
             csi: None,
+            devices: None,
             network: false,
             incarnation,
             id: id.clone(),

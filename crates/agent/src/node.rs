@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use quorate_csi as csi;
+use quorate_devices::Supply;
 use quorate_host::{boot_id, system_file};
 use quorate_network::condition::Reported;
 use quorate_network::floating;
@@ -60,11 +61,9 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
                 address("InternalIP", options.node_address.to_string()),
                 address("Hostname", options.node_name.clone()),
             ]),
-            allocatable: Some(resource_list(options, resources.allocatable, has_disk)),
-            capacity: Some(resource_list(options, resources.capacity, has_disk)),
             daemon_endpoints: Some(NodeDaemonEndpoints::default()),
             node_info: Some(info(runtime_version(runtime))),
-            ..Default::default()
+            ..resource_status(options, resources)
         }),
     };
     node_features::declare(&mut object, &features(options.node_address, has_disk));
@@ -92,6 +91,17 @@ pub(crate) fn architecture() -> &'static str {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
+    }
+}
+
+/// A status that has only the node's own capacity and allocatable.
+#[must_use]
+pub fn resource_status(options: &AgentOptions, resources: NodeResources) -> NodeStatus {
+    let has_disk = resources.capacity.ephemeral_bytes > 0;
+    NodeStatus {
+        allocatable: Some(resource_list(options, resources.allocatable, has_disk)),
+        capacity: Some(resource_list(options, resources.capacity, has_disk)),
+        ..Default::default()
     }
 }
 
@@ -202,6 +212,8 @@ pub struct NodeProblems {
     pub compose_volumes: ComposeVolumes,
     /// The node's CSI drivers and volumes; `None` on a hollow node.
     pub csi: Option<csi::Report>,
+    /// The resources of device plugins.
+    pub devices: quorate_devices::Report,
 }
 
 impl NodeProblems {
@@ -292,7 +304,12 @@ pub fn conditions(
     ];
     let present = optional.into_iter().filter_map(|(kind, reported)| Some((kind, reported?)));
     let all = rows.into_iter().chain(present);
-    all.map(|(kind, reported)| condition(kind, reported, previous, now)).collect()
+    let devices = problems.devices.iter().map(|(name, supply)| {
+        let Supply { status, reason, message, .. } = supply.clone();
+        let kind = format!("{}{name}", node::DEVICE_PLUGIN_PREFIX);
+        condition(&kind, Reported { status, reason, message }, previous, now)
+    });
+    all.map(|(kind, reported)| condition(kind, reported, previous, now)).chain(devices).collect()
 }
 
 fn condition(

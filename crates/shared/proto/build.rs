@@ -7,8 +7,8 @@ use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
 
 /// Public APIs, described to clients by gRPC reflection.
 const PUBLIC: &[&str] = &["quorate/v1", "etcd"];
-/// Between masters, and between an agent and its node's CSI drivers.
-const INTERNAL: &[&str] = &["quorate/peer/v1", "csi"];
+/// Between masters, and between an agent and its node's CSI drivers and device plugins.
+const INTERNAL: &[&str] = &["quorate/peer/v1", "csi", "deviceplugin"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     // Asked when it runs: checkouts that share a target directory share this program, too.

@@ -18,8 +18,8 @@ const LAYERS: &[(&str, &str)] = &[
     ("chaos", "client compose node-fs objects proto testkit yaml"),
     (
         "agent",
-        "assignments csi log-archive netlink network node-fs objects pki pod-streams proto \
-         resources restic runtime",
+        "assignments csi devices log-archive netlink network node-fs objects pki pod-streams \
+         proto resources restic runtime",
     ),
     (
         "api",
@@ -52,6 +52,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("store", "clock"),
     ("assignments", "node-fs objects proto"),
     ("csi", "node-fs objects proto"),
+    ("devices", "objects proto runtime"),
     ("log-archive", "node-fs objects proto resources runtime"),
     ("netlink", "objects"),
     ("network", "assignments netlink node-fs objects runtime"),
@@ -113,8 +114,8 @@ const RESERVED: &[(&str, &str)] = &[
     ("tonic-health", "agent api tools"),
     (
         "tonic",
-        "agent api chaos client csi dashboard dispatcher endpoint etcd-api host net-util pki \
-         pod-streams proto raftstore serve testkit tests tools",
+        "agent api chaos client csi dashboard devices dispatcher endpoint etcd-api host net-util \
+         pki pod-streams proto raftstore serve testkit tests tools",
     ),
 ];
 

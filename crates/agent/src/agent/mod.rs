@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::NodeCondition;
+use k8s_openapi::api::core::v1::{NodeCondition, NodeStatus};
 use quorate_assignments::SharedAssignments;
 use quorate_csi::Report;
 use quorate_network::bridge::NetworkState;
@@ -97,6 +97,8 @@ pub(crate) struct Agent {
     /// leader.
     hold: Option<Instant>,
     problems: NodeProblems,
+    /// The capacity and allocatable with which the node registered.
+    resources: Box<NodeStatus>,
     reported_problems: Option<NodeProblems>,
     reported_conditions: Vec<NodeCondition>,
     first_runtime_version: Option<String>,
@@ -112,7 +114,7 @@ pub(crate) struct Agent {
     cancel: CancellationToken,
 }
 
-async fn next_report(receiver: Option<&mut watch::Receiver<Report>>) -> Option<Report> {
+async fn next_report<T: Clone>(receiver: Option<&mut watch::Receiver<T>>) -> Option<T> {
     let receiver = receiver?;
     receiver.changed().await.ok()?;
     Some(receiver.borrow_and_update().clone())
@@ -139,6 +141,7 @@ impl Agent {
         // Read before the first status report, which must list the volumes that are still mounted.
         let mut csi = self.context.csi.as_ref().map(|csi| csi.subscribe());
         self.problems.csi = csi.as_mut().map(|report| report.borrow_and_update().clone());
+        let mut devices = self.context.devices.as_ref().map(|plugins| plugins.subscribe());
         for event in early {
             self.event(event)?;
         }
@@ -171,6 +174,7 @@ impl Agent {
                     self.manager.wake_all();
                 }
                 Some(report) = next_report(csi.as_mut()) => self.csi_changed(report),
+                Some(report) = next_report(devices.as_mut()) => self.problems.devices = report,
                 Ok(()) = phase.changed() => self.manager.wake_all(),
                 () = problems.changed() => self.problems.set_network_status(problems.status()),
                 Ok(()) = unreachable.changed() => self.net.refresh_endpoints(&self.shared),
@@ -224,6 +228,11 @@ impl Agent {
 
     /// Notifies the components affected by a change of assignments.
     fn apply_change(&mut self, change: &quorate_assignments::Change) {
+        if let Some(plugins) = self.context.devices.as_ref().filter(|_| change.node)
+            && let Some(node) = self.shared.read().node()
+        {
+            plugins.observe(node);
+        }
         if change.pods {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             self.manager.assign(&pods);

@@ -79,12 +79,13 @@ impl Agent {
         let node_status = problems.as_ref().map(|problems| {
             self.reported_conditions =
                 conditions(problems, &self.reported_conditions, quorate_objects::time::timestamp());
-            let status = node::status(
+            let mut status = node::status(
                 self.reported_conditions.clone(),
                 problems,
                 self.context.node_address,
                 self.context.images.is_some(),
             );
+            quorate_devices::advertise(&problems.devices, &self.resources, &mut status);
             serde_json::to_vec(&status).unwrap_or_default()
         });
         self.sequence += 1;

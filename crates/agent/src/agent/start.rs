@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_assignments::{Assignments, SharedAssignments};
 use quorate_csi::Csi;
+use quorate_devices::DevicePlugins;
 use quorate_log_archive::LogArchive;
 use quorate_network::inputs::{EventSink, NetworkInputs};
 use quorate_network::ipam::IpAllocator;
@@ -46,6 +47,8 @@ pub(crate) struct Machine {
     pub data_dir: Option<PathBuf>,
     /// `None` if the pods are simulated.
     pub csi: Option<Arc<Csi>>,
+    /// `None` if the pods are simulated.
+    pub devices: Option<Arc<DevicePlugins>>,
     /// Whether pod networking and Services are enabled.
     pub network: bool,
     /// Increases at every agent start.
@@ -113,6 +116,7 @@ fn pod_context(
         pulled,
         images,
         csi: machine.csi.clone(),
+        devices: machine.devices.clone(),
         metrics: Arc::clone(&machine.metrics),
     })
 }
@@ -226,6 +230,7 @@ impl Agent {
             in_flight: None,
             hold: None,
             problems: first_problems(&machine.host, &net),
+            resources: Box::new(crate::node::resource_status(options, machine.resources)),
             reported_problems: None,
             reported_conditions: Vec::new(),
             first_runtime_version: None,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_assignments::{SharedAssignments, SharedLookup};
 use quorate_csi::Csi;
+use quorate_devices::DevicePlugins;
 use quorate_log_archive::LogArchive;
 use quorate_network::bridge::NetworkState;
 use quorate_network::host::HostState;
@@ -41,6 +42,8 @@ pub const NETWORK_NOT_READY: &str = "NetworkNotReady";
 pub const POLICY_NOT_ENFORCED: &str = "NetworkPolicyNotEnforced";
 /// Waiting reason while a fenced pod has no lease.
 pub const NO_LEASE: &str = "WaitingForLease";
+/// Waiting reason while a container cannot have the devices that it asks for.
+pub const NO_DEVICES: &str = "WaitingForDevices";
 
 /// State shared by all pod workers of a node.
 pub struct Context {
@@ -95,6 +98,8 @@ pub struct Context {
     pub images: Option<PushedImages>,
     /// Mounts CSI volumes; `None` if the pods are simulated.
     pub csi: Option<Arc<Csi>>,
+    /// Allocates devices; `None` if the pods are simulated.
+    pub devices: Option<Arc<DevicePlugins>>,
     /// The node's Prometheus counters.
     pub metrics: Arc<AgentMetrics>,
 }
@@ -102,6 +107,13 @@ pub struct Context {
 impl Context {
     pub fn lookup(&self) -> SharedLookup {
         SharedLookup(self.objects.clone())
+    }
+
+    /// Frees the devices of a pod whose containers have stopped for good.
+    pub fn release_devices(&self, uid: &str) {
+        if let Some(plugins) = &self.devices {
+            plugins.release(uid);
+        }
     }
 
     /// Archives the log of the container `id`, which is about to be removed.

@@ -87,6 +87,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         pulled: PulledImages::default(),
         images: None,
         csi: None,
+        devices: None,
         metrics: Arc::default(),
     };
     let manager = Manager::new(Arc::new(context));

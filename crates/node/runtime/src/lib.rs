@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::footprint::Footprint;
 pub use self::spec::{
-    Bind, ComposeVolumes, ContainerSpec, Cpu, Dns, HostPort, ImageVolume, MountSource,
+    Bind, ComposeVolumes, ContainerSpec, Cpu, DeviceIds, Dns, HostPort, ImageVolume, MountSource,
     MountedVolume, PidNamespace, Propagation, Resources, SandboxSpec, Security, VolumeSpec,
 };
 
@@ -181,6 +181,8 @@ pub struct ContainerInfo {
     pub log_path: Option<PathBuf>,
     /// The volumes declared by the container's image, sorted.
     pub image_volumes: Vec<ImageVolume>,
+    /// See [`Security::allocated`].
+    pub devices: DeviceIds,
 }
 
 impl ContainerInfo {
@@ -261,6 +263,8 @@ pub struct HostInfo {
     pub selinux: bool,
     /// Whether the engine supports recursively read-only mounts.
     pub recursive_read_only: bool,
+    /// Whether the engine resolves names of the Container Device Interface.
+    pub cdi: bool,
 }
 
 impl HostInfo {

@@ -259,6 +259,9 @@ pub struct Cpu {
     pub quota: Option<i64>,
 }
 
+/// The IDs of devices, by resource name.
+pub type DeviceIds = BTreeMap<String, Vec<String>>;
+
 /// A container's security context.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Security {
@@ -282,4 +285,6 @@ pub struct Security {
     pub cap_drop: Vec<String>,
     /// The node's devices that the container may use.
     pub devices: Devices,
+    /// Those of them that device plugins have allocated. The engine only records this.
+    pub allocated: DeviceIds,
 }

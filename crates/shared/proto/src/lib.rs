@@ -41,6 +41,12 @@ pub mod plugin_registration {
     tonic::include_proto!("pluginregistration");
 }
 
+/// The kubelet's device plugin API.
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
+pub mod device_plugin {
+    tonic::include_proto!("v1beta1");
+}
+
 /// etcd's v3 API: the same messages on the wire, in `.proto` files of our own. One module per
 /// package, named as etcd names it.
 #[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]

@@ -1,6 +1,7 @@
 //! Pods, volumes and failures on nodes.
 
 mod csi;
+mod devices;
 mod drills;
 mod eviction;
 mod fencing;
@@ -23,6 +24,11 @@ use quorate_testkit::host::HostLimits;
 #[test]
 fn csi() -> Result<()> {
     suite::run(Options { masters: 1, nodes: 2, ..Options::default() }, [csi::cases()])
+}
+
+#[test]
+fn devices() -> Result<()> {
+    suite::run(Options { nodes: 1, ..Options::default() }, [devices::cases()])
 }
 
 #[test]

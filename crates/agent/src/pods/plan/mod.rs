@@ -41,9 +41,10 @@ impl StepFailure {
         let wait = match self.reason {
             // The missing dependency may appear at any moment, and checking is cheap, so there is
             // no backoff.
-            "CreateContainerConfigError" | "ContainerCreating" | "WaitingForLease" => {
-                SignedDuration::from_secs(2)
-            }
+            "CreateContainerConfigError"
+            | "ContainerCreating"
+            | "WaitingForLease"
+            | "WaitingForDevices" => SignedDuration::from_secs(2),
             _ => backoff::delay(self.before.saturating_add(1)),
         };
         after(self.at, wait, now)

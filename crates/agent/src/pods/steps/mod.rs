@@ -1,6 +1,7 @@
 //! Sync step execution for a pod worker: creates the sandbox, pulls images, and starts, stops and
 //! removes containers, including their lifecycle hooks.
 
+mod devices;
 mod image;
 mod lost_secrets;
 mod oom_group;
@@ -256,6 +257,7 @@ async fn start_container(
             "seLinuxOptions are ignored, because Docker on this node does not use SELinux";
         events.warning(Some((role, name)), "SELinuxOptionsIgnored", message.to_owned());
     }
+    Box::pin(devices::provide(context, &fenced, &begun, &mut spec)).await?;
     Box::pin(restore_hook::admit(context, &fenced, &begun, &spec, &places)).await?;
     Box::pin(launch(context, &fenced, begun, &spec, (&image, previous), &events)).await
 }

@@ -199,6 +199,7 @@ impl Worker {
             self.context.cgroups.remove(&self.pod.uid).await;
             self.context.tokens.forget(&self.pod.uid);
             self.context.fencing.forget(&self.pod.uid);
+            self.context.release_devices(&self.pod.uid);
             let unmounted = self.unmount(Scope::All).await.is_none();
             let released = self.release_volumes(pod).await && unmounted;
             self.released = released && self.unmount_docker_volumes().await;
@@ -266,6 +267,7 @@ impl Worker {
     /// Cleans up after the last container is removed, and reports the pod as terminated if it is
     /// still assigned.
     async fn finish(&mut self, assigned: Option<&Arc<Pod>>) -> Synced {
+        self.context.release_devices(&self.pod.uid);
         // The pod stays Terminating until then, as in Kubernetes.
         if let Some(retry) = self.unmount(Scope::All).await {
             return Ok(Some(retry));

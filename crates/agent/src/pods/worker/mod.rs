@@ -26,7 +26,8 @@ pub use self::resize::Allocations;
 use self::resize::Resize;
 pub use self::writers::Writers;
 use super::context::{
-    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
+    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, NO_DEVICES, POLICY_NOT_ENFORCED,
+    StepError,
 };
 use super::events::Recorder;
 use super::plan::{Plan, Step, StepFailure, WorkerState, is_over, plan, sandbox_ip};
@@ -299,7 +300,7 @@ impl Worker {
             StepError::Runtime(_) => "RuntimeError",
             StepError::Failed { reason, .. } => *reason,
         });
-        if matches!(reason, Some(NETWORK_NOT_READY | CONTAINER_CREATING)) {
+        if matches!(reason, Some(NETWORK_NOT_READY | CONTAINER_CREATING | NO_DEVICES)) {
             return;
         }
         let metrics = &self.context.metrics.pods;
@@ -385,8 +386,8 @@ impl Worker {
                     self.events.warning(part, "Failed", format!("Error: {message}"));
                 } else if reason == CONTAINER_CREATING && before >= FAILED_MOUNT_THRESHOLD {
                     self.events.warning(None, "FailedMount", message.clone());
-                } else if reason == POLICY_NOT_ENFORCED {
-                    self.events.warning(None, POLICY_NOT_ENFORCED, message.clone());
+                } else if [POLICY_NOT_ENFORCED, NO_DEVICES].contains(&reason) {
+                    self.events.warning(None, reason, message.clone());
                 }
                 let failure = StepFailure { reason, message, at: now, before };
                 self.memory.containers.insert(name.clone(), failure);

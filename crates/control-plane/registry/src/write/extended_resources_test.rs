@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::WriteOptions;
 use crate::testing::fixture;
@@ -28,4 +28,18 @@ async fn allocatable_follows_extended_capacity() {
         let written = f.registry.update_status(node.clone(), &options).await.unwrap().value();
         assert_eq!(written["status"]["allocatable"], list("1", stored), "{capacity:?}");
     }
+}
+
+#[test]
+fn a_plugins_resource_follows_only_its_removal() {
+    let node = |all: Value, healthy: Value, conditions: Value| json!({"status": {"capacity": all, "allocatable": healthy, "conditions": conditions}});
+    let gpus = |count: &str| json!({"a.com/gpu": count});
+    let conditions = json!([{"type": "DevicePlugin:a.com/gpu"}]);
+    let old = node(gpus("2"), gpus("2"), conditions.clone());
+    let mut grown = node(gpus("3"), gpus("2"), conditions.clone());
+    super::follow_capacity(&mut grown, &old);
+    assert_eq!(grown["status"]["allocatable"], gpus("2"));
+    let mut removed = node(json!({}), gpus("0"), conditions);
+    super::follow_capacity(&mut removed, &old);
+    assert_eq!(removed, node(json!({}), json!({}), json!([])));
 }

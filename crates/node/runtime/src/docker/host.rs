@@ -113,6 +113,7 @@ fn describe(system: &SystemInfo, api: ApiVersion, local: bool) -> HostInfo {
         systemd_cgroups: system.cgroup_driver == Some(SystemInfoCgroupDriverEnum::SYSTEMD),
         root_dir: system.docker_root_dir.as_deref().map(PathBuf::from),
         apparmor: has("name=apparmor"),
+        cdi: system.cdi_spec_dirs.as_ref().is_some_and(|directories| !directories.is_empty()),
         selinux: has("name=selinux"),
         recursive_read_only: api >= RECURSIVE_READ_ONLY_API && kernel >= RECURSIVE_READ_ONLY_KERNEL,
     }

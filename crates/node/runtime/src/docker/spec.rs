@@ -44,6 +44,8 @@ pub mod label {
     pub const GRACE: &str = "quorate.dev/grace-seconds";
     /// The `namespace/name` of the PVC that owns a volume.
     pub const CLAIM: &str = "quorate.dev/claim";
+    /// The IDs of the devices from device plugins, as JSON. Always set, or the image could set it.
+    pub const DEVICES: &str = "quorate.dev/allocated-devices";
     /// Hash of the spec from which the container was created.
     pub const HASH: &str = "quorate.dev/spec-hash";
 }
@@ -334,6 +336,7 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
         (label::FAILURES, spec.failures.to_string()),
         (label::SANDBOX, spec.sandbox.clone()),
         (label::GRACE, spec.grace.to_string()),
+        (label::DEVICES, serde_json::json!(spec.security.allocated).to_string()),
         (label::HASH, format!("{:016x}", fnv(format!("{spec:?}").as_bytes()))),
     ] {
         labels.insert(key.to_owned(), value);
@@ -477,6 +480,7 @@ pub fn record(
         },
         log_path: inspected.log_path.filter(|path| local && !path.is_empty()).map(Into::into),
         image_volumes,
+        devices: serde_json::from_str(&text(label::DEVICES)).unwrap_or_default(),
     })
 }
 

@@ -145,7 +145,9 @@ fn sandbox_requests_static_ip() {
 
 #[test]
 fn container_info_round_trips_through_labels() {
-    let body = container(&owner(), &engine(), &container_spec());
+    let mut spec = container_spec();
+    spec.security.allocated.insert("a.com/gpu".into(), vec!["0".into()]);
+    let body = container(&owner(), &engine(), &spec);
     let inspected = serde_json::from_value(serde_json::json!({
         "Id": "abc", "Created": "2026-01-01T00:00:00Z", "Image": "sha256:1",
         "Config": {"Image": "img:1", "Labels": body.labels},
@@ -156,6 +158,7 @@ fn container_info_round_trips_through_labels() {
     let record = record(&owner(), &engine(), inspected).unwrap();
     assert_eq!(record.pod, pod());
     assert_eq!((record.attempt, record.failures, record.grace), (2, 1, 7));
+    assert_eq!(record.devices, spec.security.allocated);
     assert_eq!((record.sandbox.as_str(), record.container.as_str()), ("sb", "c"));
     assert_eq!((record.state, record.exit_code, record.oom_killed), (RunState::Exited, 137, true));
 }

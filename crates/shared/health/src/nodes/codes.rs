@@ -29,6 +29,12 @@ define_codes! {
                  the pool's address command",
     }
 
+    NODE_DEVICES_FAILING("NodeDevicesFailing", Warning) {
+        meaning: "A device plugin reports unhealthy devices, or has been unavailable for a minute.",
+        remedy: "see the plugin's log; if it was uninstalled, remove its resource from the node's \
+                 capacity",
+    }
+
     NODE_LIMITED("NodeLimited", Info) {
         meaning: "A node cannot check its network, enforce resource limits or program Service \
                   rules, usually because its agent is not root.",

@@ -1,4 +1,4 @@
-//! What the conditions of Ready nodes say about their network, resource limits and binaries.
+//! What the conditions of Ready nodes say about their network, resource limits, devices and binaries.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use quorate_objects::{node, pod_network};
 
 use super::codes::{
-    NETWORK_ENCRYPTION_UNFINISHED, NODE_LIMITED, NODE_NETWORK_FAILING, NODE_SERVICES_INCOMPLETE,
+    NETWORK_ENCRYPTION_UNFINISHED, NODE_DEVICES_FAILING, NODE_LIMITED, NODE_NETWORK_FAILING,
+    NODE_SERVICES_INCOMPLETE,
 };
 use crate::control_plane::codes::BINARY_REPLACED;
 use crate::model::{Code, Finding, Subject};
@@ -103,6 +104,9 @@ fn judge(
         }
         (node::BINARY_REPLACED, "True", _) => {
             return Some((&BINARY_REPLACED, message(one).to_owned()));
+        }
+        (kind, "False", _) => {
+            (&NODE_DEVICES_FAILING, kind.strip_prefix(node::DEVICE_PLUGIN_PREFIX)?.to_owned())
         }
         _ => return None,
     };

@@ -49,6 +49,8 @@ fn each_condition_has_its_code() {
         (["ServicesServed", "False", "", "Service a/b is not served"], "NodeServicesIncomplete"),
         (dns, "NodeNetworkFailing"),
         (["ResourceLimitsEnforced", "False", "", "no memory controller"], "NodeLimited"),
+        (["DevicePlugin:a.com/gpu", "False", "", "1 of 2 are unhealthy"], "NodeDevicesFailing"),
+        (["DevicePlugin:a.com/gpu", "Unknown", "", "it has not registered"], ""),
         (["BinaryReplaced", "True", "", "restart it"], "BinaryReplaced"),
         (["DiskPressure", "True", "", ""], "NodePressure"),
         (["DiskPressure", "False", "", ""], ""),

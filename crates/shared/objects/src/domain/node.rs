@@ -12,6 +12,9 @@ pub const RUNTIME_READY: &str = "RuntimeReady";
 pub const BINARY_REPLACED: &str = "BinaryReplaced";
 /// The condition of an agent that finds no restic. Others do not have it.
 pub const RESTIC_MISSING: &str = "ResticMissing";
+/// With a resource's name, the condition of its device plugin. It also tells a restarted agent that
+/// pods must wait for that plugin.
+pub const DEVICE_PLUGIN_PREFIX: &str = "DevicePlugin:";
 /// The reason of a false [`RUNTIME_READY`] while the agent stops the node's pods for a shutdown.
 pub const SHUTDOWN: &str = "NodeShutdown";
 /// The reason of a false [`READY`] while the agent runs, but its container runtime does not respond.
@@ -40,6 +43,12 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 pub fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     conditions.iter().find(|condition| condition.type_ == kind)
+}
+
+/// The extended resources that belong to device plugins.
+pub fn device_resources(node: &Node) -> impl Iterator<Item = &str> {
+    let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.filter_map(|condition| condition.type_.strip_prefix(DEVICE_PLUGIN_PREFIX))
 }
 
 /// An address by its type, such as `InternalIP`.

@@ -163,6 +163,7 @@ pub static TABLE: &[Keys] = &[
     row(DockerLabel, Agent, "any", "quorate.dev/cluster quorate.dev/node", "The cluster's ID and the node"),
     row(DockerLabel, Agent, "container", "quorate.dev/pod-namespace quorate.dev/pod-name quorate.dev/pod-uid quorate.dev/sandbox", "Its pod, and the sandbox that it joined"),
     row(DockerLabel, Agent, "container", "quorate.dev/container quorate.dev/role quorate.dev/image quorate.dev/grace-seconds quorate.dev/spec-hash", "The spec from which it was created"),
+    row(DockerLabel, Agent, "container", "quorate.dev/allocated-devices", "The IDs of its devices from device plugins"),
     row(DockerLabel, Agent, "container", "quorate.dev/attempt quorate.dev/failures", "Earlier starts, and consecutive quick failures"),
     row(DockerLabel, Agent, "volume", "quorate.dev/claim", "Its PVC"),
     row(Other, Masters, "Secret", "quorate.dev/acme quorate.dev/service-account-key", "The types of ACME's state and of the token signing key"),

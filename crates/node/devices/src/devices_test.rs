@@ -1,0 +1,42 @@
+use quorate_runtime::{ContainerInfo, RunState};
+use serde_json::json;
+use tokio::net::UnixListener;
+
+use super::*;
+use crate::allocation::tests::{GPU, pod, record};
+
+async fn may_start(plugins: &DevicePlugins, records: &[ContainerInfo]) -> bool {
+    let (pod, active) = (pod("p"), BTreeSet::new());
+    let container = &pod.spec.as_ref().unwrap().containers[0];
+    let start = Start { pod: &pod, container, records, active: &active };
+    plugins.allocate(&start, true).await.is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_wait_for_a_known_plugin() {
+    let root = tempfile::tempdir().unwrap();
+    let plugins = DevicePlugins::new(root.path());
+    assert!(may_start(&plugins, &[]).await, "a resource without a plugin is only counted");
+    assert!(!may_start(&plugins, &[record("p", RunState::Exited, "a")]).await);
+
+    let condition = json!({"type": format!("DevicePlugin:{GPU}"), "status": "True"});
+    let object = json!({"metadata": {}, "status": {"conditions": [condition]}});
+    plugins.observe(&serde_json::from_value(object).unwrap());
+    assert!(!may_start(&plugins, &[]).await);
+    for status in ["Unknown", "False"] {
+        plugins.publish();
+        let supply = plugins.report.borrow()[GPU].clone();
+        assert_eq!((supply.capacity, supply.healthy, supply.status), (None, 0, status));
+        tokio::time::advance(report::GRACE).await;
+    }
+    plugins.observe(&Node::default());
+    assert!(may_start(&plugins, &[]).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_plugin_times_out() {
+    let root = tempfile::tempdir().unwrap();
+    let _never_accepts = UnixListener::bind(root.path().join("a.sock")).unwrap();
+    let error = Client::connect(root.path(), "a.sock").await.err().unwrap();
+    assert!(error.to_string().contains("no response within"), "{error}");
+}

@@ -1,0 +1,181 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
+#![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
+
+mod allocation;
+mod client;
+mod edits;
+mod error;
+mod plugin;
+mod registration;
+mod report;
+mod socket;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use parking_lot::Mutex;
+use quorate_objects::node;
+use quorate_proto::device_plugin::Choice;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use allocation::{Candidates, Reservations};
+pub use allocation::{Start, wanted};
+use client::Client;
+pub use edits::Edits;
+pub use error::{CallError, DeviceError};
+use plugin::{NOT_REGISTERED, Plugin, State};
+pub use report::{Report, Supply, advertise};
+pub use socket::clean_up;
+
+/// Also limits how often a flapping device rewrites the Node.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Of one resource in one container, whose label lists them.
+const MAX_DEVICES: usize = 4096;
+
+#[derive(Default)]
+struct Resources {
+    plugins: BTreeMap<String, Plugin>,
+    /// Those whose conditions the Node had when it was last seen.
+    recorded: BTreeSet<String>,
+}
+
+/// The device plugins of a node.
+pub struct DevicePlugins {
+    directory: PathBuf,
+    /// Why no plugin can register.
+    socket_error: Mutex<Option<String>>,
+    resources: Mutex<Resources>,
+    reservations: Mutex<Reservations>,
+    report: watch::Sender<Report>,
+}
+
+impl DevicePlugins {
+    /// Serves plugins below the kubelet directory until `cancel`.
+    pub fn start(kubelet_dir: &Path, cancel: &CancellationToken) -> Arc<Self> {
+        let plugins = Arc::new(Self::new(kubelet_dir));
+        // Task "device plugin registration": retries, and no plugin can register meanwhile.
+        let serve = Box::pin(registration::serve(Arc::clone(&plugins)));
+        tokio::spawn(cancel.clone().run_until_cancelled_owned(serve));
+        let reporter = Arc::clone(&plugins);
+        // Task "device report": cannot fail.
+        tokio::spawn(cancel.clone().run_until_cancelled_owned(async move {
+            loop {
+                reporter.publish();
+                tokio::time::sleep(REPORT_INTERVAL).await;
+            }
+        }));
+        plugins
+    }
+
+    fn new(kubelet_dir: &Path) -> Self {
+        Self {
+            directory: kubelet_dir.join(socket::DIRECTORY),
+            socket_error: Mutex::default(),
+            resources: Mutex::default(),
+            reservations: Mutex::default(),
+            report: watch::Sender::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<Report> {
+        let mut receiver = self.report.subscribe();
+        receiver.mark_changed();
+        receiver
+    }
+
+    /// Learns from the Node which resources belong to plugins, and forgets an absent plugin whose
+    /// resource an operator has removed. Call it before pods start.
+    pub fn observe(&self, object: &Node) {
+        let now: BTreeSet<String> = node::device_resources(object).map(str::to_owned).collect();
+        let mut resources = self.resources.lock();
+        let Resources { plugins, recorded } = &mut *resources;
+        plugins.retain(|name, plugin| {
+            let removed = recorded.contains(name) && !now.contains(name);
+            !removed || matches!(plugin.state(), State::Connected { .. })
+        });
+        for name in &now {
+            plugins.entry(name.clone()).or_insert_with(Plugin::expected);
+        }
+        *recorded = now;
+    }
+
+    fn state_of(&self, plugin: &Plugin) -> State {
+        match (plugin.state(), self.socket_error.lock().clone()) {
+            (State::Absent { since, .. }, Some(why)) => State::Absent { since, why },
+            (state, _) => state,
+        }
+    }
+
+    fn publish(&self) {
+        let resources = self.resources.lock();
+        let plugins = resources.plugins.iter();
+        let now: Report =
+            plugins.map(|(name, one)| (name.clone(), Supply::of(self.state_of(one)))).collect();
+        if *self.report.borrow() != now {
+            self.report.send_replace(now);
+        }
+    }
+
+    /// Reserves a container's devices, and has their plugins prepare them. Resources without a
+    /// plugin are only counted, by the scheduler.
+    ///
+    /// # Errors
+    /// If the container must not start yet.
+    pub async fn allocate(&self, start: &Start<'_>, has_cdi: bool) -> Result<Edits, DeviceError> {
+        let mut edits = Edits::default();
+        for (name, count) in wanted(start.container) {
+            let resource = name.to_owned();
+            let state = self.resources.lock().plugins.get(name).map(|one| self.state_of(one));
+            let (client, devices) = match state {
+                Some(State::Connected { client, devices }) => (client, devices),
+                Some(State::Absent { why, .. }) => {
+                    return Err(DeviceError::Unavailable { resource, why });
+                }
+                None if start.has_had(name) => {
+                    return Err(DeviceError::Unavailable { resource, why: NOT_REGISTERED.into() });
+                }
+                None => continue,
+            };
+            if count > MAX_DEVICES {
+                return Err(DeviceError::TooMany { resource, limit: MAX_DEVICES });
+            }
+            let candidates = self.reservations.lock().candidates(start, name, &devices);
+            let preferred = preference(&client, candidates, count).await;
+            let ids =
+                self.reservations.lock().reserve(start, (name, count), &devices, &preferred)?;
+            let answer = client.allocate(ids.clone()).await;
+            let answer = answer.map_err(|source| DeviceError::Call { resource, source })?;
+            edits.add(name, ids, answer, has_cdi)?;
+        }
+        Ok(edits)
+    }
+
+    /// Frees the devices of a pod whose containers have stopped for good.
+    pub fn release(&self, uid: &str) {
+        self.reservations.lock().release(uid);
+    }
+}
+
+/// Asks the plugin if there is a choice. Its answer is only advice, so a failure stops no container.
+async fn preference(client: &Client, candidates: Candidates, count: usize) -> BTreeSet<String> {
+    let Candidates { kept, free } = candidates;
+    if kept.len() >= count || kept.len() + free.len() <= count {
+        return BTreeSet::new();
+    }
+    let available = [kept.clone(), free].concat();
+    let count = i32::try_from(count).unwrap_or(i32::MAX);
+    let answer = client.preferred(Choice { available, required: kept, count }).await;
+    let answer = answer.inspect_err(|error| warn!(%error, "failed to get preferred devices"));
+    answer.unwrap_or_default().into_iter().collect()
+}
+
+#[cfg(test)]
+#[path = "devices_test.rs"]
+mod tests;
