@@ -116,8 +116,9 @@ pub struct AgentArgs {
     /// Directory in which containers/ and pods/ link to the containers' logs
     #[arg(long, value_name = "DIR", default_value = DEFAULT_LOG_DIR)]
     log_dir: PathBuf,
-    /// Directory for the sockets and mounts of CSI drivers [default: /var/lib/kubelet if --data-dir
-    /// is /var/lib/quorate/agent, otherwise kubelet/ in the data directory]
+    /// Directory for the sockets and mounts of CSI drivers and device plugins [default:
+    /// /var/lib/kubelet if --data-dir is /var/lib/quorate/agent, otherwise kubelet/ in the data
+    /// directory]
     #[arg(long, value_name = "DIR")]
     kubelet_dir: Option<PathBuf>,
     /// Also serve a local API load balancer for kubectl at this address, usually on loopback
