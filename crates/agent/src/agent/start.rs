@@ -184,12 +184,8 @@ impl Agent {
         }
         let dirty = Arc::new(Notify::new());
         let context = pod_context(options, &outbox, inputs, &machine, &net, channel_receiver);
-        background::events(
-            runtime.clone(),
-            machine.cgroups.clone(),
-            internal.clone(),
-            cancel.clone(),
-        );
+        let cgroups = machine.cgroups.clone();
+        background::events(runtime.clone(), cgroups, internal.clone(), cancel.clone());
         background::survey_machine(runtime.clone(), internal.clone(), cancel.clone());
         let stats =
             stats::start(context.clone(), internal.clone(), InternalEvent::Usage, cancel.clone());
