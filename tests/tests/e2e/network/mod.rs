@@ -4,6 +4,7 @@ mod address_commands;
 mod dns;
 mod https;
 mod ingress;
+mod ipv6;
 mod load_balancers;
 mod lost_quorum;
 mod network_faults;
@@ -37,6 +38,7 @@ fn ingress() -> Result<()> {
         [
             ingress::cases(),
             https::cases(),
+            ipv6::cases(),
             cases![pods_leave_a_frozen_master, traefik_follows_a_ca_rotation],
         ],
     )
