@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
-use quorate_testkit::net::namespace::in_namespace;
+use quorate_testkit::net::in_namespace;
 use quorate_testkit::process::has;
 use serde_json::{Value, json};
 
@@ -24,7 +24,7 @@ pub(super) fn cases() -> Vec<Case> {
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 /// Serves the visitor's address at `/cgi-bin/who`.
 const SERVER: &str = "mkdir -p /srv/cgi-bin && cd /srv/cgi-bin && \
-    printf '#!/bin/sh\\necho\\necho from=$HTTP_X_FORWARDED_FOR.\\n' >who && chmod +x who && \
+    printf '#!/bin/sh\\necho\\necho from=$HTTP_X_FORWARDED_FOR.\\n' >who && busybox chmod +x who && \
     exec httpd -f -p 8080 -h /srv";
 const FROM_M1: &str = "from=fd00::a1.";
 
@@ -84,7 +84,7 @@ async fn ipv6_visitors_reach_traefik(cluster: &TestCluster) -> Result<()> {
     let direct = at(&format!("http://{}", cluster.host("n1")?.address()));
     let own = format!("from={}.", cluster.host("m1")?.address());
     expect(cluster, &direct, &own).await?;
-    let address = (cluster.host("n1")?.address(), 80);
+    let address = (cluster.host("n1")?.address(), 80_u16);
     let mut forged = in_namespace(pid("m1")?, || TcpStream::connect(address))?;
     forged.write_all(b"PROXY TCP6 fd00::bad fd00::b1 1 80\r\n")?;
     has(&request(forged)?, &[&own])?;
@@ -141,7 +141,7 @@ async fn ipv6_workstation_survives_the_leader(cluster: &TestCluster) -> Result<(
     cluster.kill(&leader).await?;
     cluster.wait_leader(&leader).await?;
     let (workstation, dir) = (cluster.host("n2")?, dir.to_str().context("not UTF-8")?);
-    let args = ["--cluster", dir, "create", "configmap", "over-ipv6"];
+    let args = ["--cluster", dir, "create", "configmap", "over-ipv6", "--from-literal=a=b"];
     workstation.run(cluster.binary(), &args, &[], None).await?.ok()?;
     cluster.start_again(&leader)?;
     cluster.wait_ready().await?;
