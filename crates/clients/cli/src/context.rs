@@ -13,6 +13,7 @@ use quorate_client::{
     Client, ClientOptions, ClusterFile, ClusterFileError, Contexts, ListOptions, Object,
 };
 use quorate_encryption::Keys;
+use quorate_login::Session;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{Kind, Selector, duration, time};
 
@@ -257,6 +258,9 @@ impl Context {
         })?;
         if self.file.set(file.clone()).is_ok() {
             warn_of_expiry(&file);
+            if file.token_file().is_some() && Session::exists(&file.folder) {
+                quorate_login::keep_fresh(&file.folder)?;
+            }
         }
         Ok(file)
     }

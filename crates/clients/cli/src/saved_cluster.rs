@@ -151,7 +151,7 @@ pub fn remove(contexts: &Contexts, name: &str) -> Result<Option<PathBuf>> {
     create_private(&removed)?;
     let kept = removed.join(format!("{name}-{}", uuid::Uuid::new_v4()));
     lock.rename(&directory, &kept).map_err(|error| failed("move", &directory, &error))?;
-    for path in REPLACEABLE.map(|file| kept.join(file)) {
+    for path in REPLACEABLE.into_iter().chain(quorate_login::FILES).map(|file| kept.join(file)) {
         if path.exists() && !path.parent().is_some_and(Path::is_symlink) {
             fs::remove_file(&path).map_err(|error| failed("remove", &path, &error))?;
         }

@@ -17,11 +17,13 @@ mod testing;
 mod token;
 mod transport;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_pki::{LiveTls, Tls};
 
+use config::source::{Source, live_token};
 use transport::channel::Settings;
 use transport::pool;
 
@@ -61,6 +63,8 @@ pub struct ClientOptions {
     pub tls: Option<Tls>,
     /// Certificates whose files the client follows; used in place of `tls`.
     pub live_tls: Option<LiveTls>,
+    /// A file with a bearer token, which the client follows. It needs https endpoints.
+    pub token_file: Option<PathBuf>,
     /// Called with each warning that a master returns.
     pub on_warning: fn(&str),
 }
@@ -72,8 +76,21 @@ impl Default for ClientOptions {
             attempt_timeout: ATTEMPT_TIMEOUT,
             tls: None,
             live_tls: None,
+            token_file: None,
             on_warning: |_| {},
         }
+    }
+}
+
+impl ClientOptions {
+    fn settings(&self, endpoints: &[String]) -> Result<Arc<Settings>, ClientError> {
+        let Some(path) = &self.token_file else { return Ok(Arc::default()) };
+        if !endpoints.iter().all(|url| url.starts_with("https:")) {
+            return Err(ClientError::bad_request("a bearer token is sent to https:// URLs only"));
+        }
+        let token = live_token(Source::file(path), None);
+        let token = token.map_err(|error| ClientError::bad_request(error.to_string()))?;
+        Ok(Arc::new(Settings { token: Some(token), ..Settings::default() }))
     }
 }
 
@@ -99,7 +116,7 @@ impl Client {
     /// # Errors
     /// When there is no URL, or one is malformed.
     pub fn new(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
-        Self::build(&endpoints, None, Arc::default(), options)
+        Self::build(&endpoints, None, options.settings(&endpoints)?, options)
     }
 
     /// A client of other URLs, as the same user.
@@ -152,13 +169,19 @@ impl Client {
     /// # Errors
     /// When `options` names certificates too, or a server's host is not a valid TLS name.
     pub fn from_config(config: &Config, mut options: ClientOptions) -> Result<Self, ClientError> {
-        if options.tls.is_some() || options.live_tls.is_some() {
+        if options.tls.is_some() || options.live_tls.is_some() || options.token_file.is_some() {
             let text = "the configuration has its own credentials; leave `tls` and `live_tls` of \
-                        ClientOptions unset";
+                        ClientOptions unset, and `token_file` too";
             return Err(ClientError::bad_request(text));
         }
         options.live_tls.clone_from(&config.tls);
         Self::build(&config.servers, config.fallback.clone(), Arc::clone(&config.settings), options)
+    }
+
+    /// The `Authorization` header of its requests, if it has a token.
+    #[must_use]
+    pub fn authorization(&self) -> Option<http::HeaderValue> {
+        self.pool.settings.token.as_ref().map(token::Token::current)
     }
 
     /// The masters' URLs, as given.

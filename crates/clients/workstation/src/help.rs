@@ -15,7 +15,7 @@ pub const GROUPS: [(&str, &str); 10] = [
         "upgrade reboot members cordon drain uncordon shutdown compact",
     ),
     ("Security commands", "user ca encryption network acme"),
-    ("Client commands", "context kubeconfig completion version"),
+    ("Client commands", "login context kubeconfig completion version"),
     ("Manual installation commands", "certificates master agent endpoint purge"),
 ];
 

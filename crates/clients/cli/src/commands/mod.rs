@@ -49,6 +49,15 @@ pub enum AdminCommand {
     /// List, select and save the clusters that this CLI remembers
     #[command(subcommand)]
     Context(cluster::contexts::ContextCommand),
+    /// Log in with single sign-on, or with a CI job's ID token
+    ///
+    /// Saves a context, and selects it. Commands, and kubectl with `quorate kubeconfig`, then renew the
+    /// token by themselves. Without flags, it repeats the context's last login. To log out, run `quorate
+    /// context rm`.
+    Login(Box<cluster::login::Login>),
+    /// Print a login's ID token as a credential; kubectl runs it
+    #[command(name = crate::local::kubeconfig::LOGIN_PLUGIN, hide = true)]
+    LoginCredential(cluster::login::LoginCredential),
     /// Issue, list and revoke the credentials of users
     #[command(subcommand)]
     User(cluster::user::User),
@@ -111,6 +120,8 @@ impl AdminCommand {
     pub fn run(self, context: &Context) -> Running<'_> {
         match self {
             Self::Context(command) => running(async move { command.run(context) }),
+            Self::Login(command) => running(command.run(context)),
+            Self::LoginCredential(command) => running(command.run()),
             Self::User(command) => running(command.run(context)),
             Self::Ca(command) => running(command.run(context)),
             Self::Encryption(command) => running(command.run(context)),

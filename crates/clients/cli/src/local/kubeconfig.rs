@@ -22,11 +22,14 @@ pub const KUBECONFIG: &str = "kubeconfig";
 /// Name of the context that fails over.
 const DEFAULT_CONTEXT: &str = "quorate";
 const USER: &str = "admin";
+const LOGIN_USER: &str = "login";
 /// The user of the masters' own contexts, which work even if the proxy cannot start.
 const DIRECT_USER: &str = "admin-direct";
 /// The hidden command that is the exec credential plugin.
 pub const PLUGIN: &str = "failover-credential";
-const PLUGIN_API_VERSION: &str = "client.authentication.k8s.io/v1";
+/// Likewise, for a context of `quorate login`.
+pub const LOGIN_PLUGIN: &str = "login-credential";
+pub(crate) const PLUGIN_API_VERSION: &str = "client.authentication.k8s.io/v1";
 /// After this, a running client calls the plugin again, which replaces a proxy that has exited.
 const CREDENTIAL_LIFETIME: Duration = Duration::from_secs(10);
 /// The default address of `quorate endpoint`.
@@ -39,7 +42,18 @@ const DEFAULT_ENDPOINT: &str = "https://127.0.0.1:7000";
 /// When the certificates cannot be read, or no server is known.
 pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
     let tls = file.tls()?;
-    for_user(file, server, &Identity { user: USER, tls: tls.as_ref(), namespace: None })
+    let user = if file.token_file().is_some() { LOGIN_USER } else { USER };
+    let mut config =
+        for_user(file, server, &Identity { user, tls: tls.as_ref(), namespace: None })?;
+    if user == LOGIN_USER {
+        config["users"][0]["user"] = json!({"exec": {
+            "apiVersion": PLUGIN_API_VERSION,
+            "command": serde_json::to_value(std::env::current_exe()?)?,
+            "args": [LOGIN_PLUGIN, serde_json::to_value(std::path::absolute(file.folder.join("."))?)?],
+            "interactiveMode": "Never",
+        }});
+    }
+    Ok(config)
 }
 
 /// The address of this machine's failover proxy, on `port` or else on its default port.

@@ -89,7 +89,7 @@ fn authorization(source: &Source) -> Result<HeaderValue, ConfigError> {
 }
 
 /// Certificates that follow their sources. `identity` is a client certificate and its key.
-pub(super) fn live_tls(
+pub(crate) fn live_tls(
     ca: Source,
     identity: Option<(Source, Source)>,
 ) -> Result<LiveTls, ConfigError> {

@@ -10,6 +10,8 @@ use quorate_pki::{LiveTls, Tls};
 use serde::Deserialize;
 
 use super::contexts::Contexts;
+use crate::ClientOptions;
+use crate::config::source::{self, Source};
 
 /// Where `quorate init` and `quorate join` describe the machine's cluster.
 const MACHINE_DIR: &str = "/etc/quorate";
@@ -232,7 +234,24 @@ impl ClusterFile {
         self.masters.iter().map(|master| master.url.clone()).chain(self.fallback()).collect()
     }
 
-    /// The administrator's certificates in `pki/` beside the file; `None` for plain http.
+    /// The bearer token that `quorate login` keeps beside the file, unless there is a certificate.
+    #[must_use]
+    pub fn token_file(&self) -> Option<PathBuf> {
+        let path = self.folder.join("id-token");
+        (path.exists() && !self.folder.join("pki/admin.crt").exists()).then_some(path)
+    }
+
+    /// Default options, with the user's certificates or token.
+    ///
+    /// # Errors
+    /// As [`Self::tls`].
+    pub fn credentials(&self) -> io::Result<ClientOptions> {
+        let (tls, token_file) = (self.tls()?, self.token_file());
+        Ok(ClientOptions { tls, token_file, ..ClientOptions::default() })
+    }
+
+    /// The administrator's certificates in `pki/` beside the file; `None` for plain http. With a
+    /// [token](Self::token_file), only the CA's.
     ///
     /// # Errors
     /// When they are needed and cannot be read.
@@ -245,11 +264,15 @@ impl ClusterFile {
     /// # Errors
     /// When they are needed and cannot be read.
     pub fn live_tls(&self) -> io::Result<Option<LiveTls>> {
-        if self.urls().iter().any(|url| url.starts_with("https:")) {
-            LiveTls::load(&self.folder.join("pki"), "admin").map(Some)
-        } else {
-            Ok(None)
+        if !self.urls().iter().any(|url| url.starts_with("https:")) {
+            return Ok(None);
         }
+        let pki = self.folder.join("pki");
+        if self.token_file().is_none() {
+            return LiveTls::load(&pki, "admin").map(Some);
+        }
+        let ca = Source::file(&pki.join("ca.crt"));
+        source::live_tls(ca, None).map(Some).map_err(io::Error::other)
     }
 }
 

@@ -59,7 +59,8 @@ impl Settings {
         }
         error.followed_by(
             "The bearer token has expired, is for another cluster or audience, or its service account \
-             or pod was deleted. Get a new one with `kubectl create token`.",
+             or pod was deleted, or the cluster does not know its issuer. Get a new one with `kubectl \
+             create token` or `quorate login`.",
         )
     }
 }

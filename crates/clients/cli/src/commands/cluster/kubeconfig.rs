@@ -41,6 +41,11 @@ pub struct Kubeconfig {
 impl Kubeconfig {
     pub async fn run(self, context: &Context) -> Result<()> {
         let file = context.cluster()?;
+        if self.failover && file.token_file().is_some() {
+            return Err(CliError::local(
+                "--failover needs a client certificate; after `quorate login`, leave it out",
+            ));
+        }
         let config = if self.failover && file.endpoint.is_none() && file.tls()?.is_some() {
             let file = ClusterFile::load(&std::path::absolute(&file.path)?)?;
             let proxy = OnDemandProxy::prepare(&file, self.failover_port).await?;

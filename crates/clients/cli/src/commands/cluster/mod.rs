@@ -10,6 +10,7 @@ pub(super) mod contexts;
 pub(super) mod encryption;
 pub(super) mod failover_credential;
 pub(super) mod kubeconfig;
+pub(super) mod login;
 mod member_columns;
 pub(super) mod members;
 pub mod network;

@@ -1,5 +1,5 @@
 //! The `proxy` command: an HTTP proxy on loopback that serves the dashboard and the Kubernetes API
-//! with the user's client certificate.
+//! with the user's credentials.
 
 mod upgrade;
 
@@ -56,7 +56,7 @@ impl Proxy {
         }
         let client = context.client()?;
         let tls = context.cluster()?.live_tls()?;
-        let upgrader = Upgrader { urls: client.endpoints(), tls, timeout: context.timeout() };
+        let upgrader = Upgrader { client: client.clone(), tls, timeout: context.timeout() };
         let unable = |e| CliError::local(format!("unable to listen on {address}: {e}"));
         let listener = TcpListener::bind(address).await.map_err(unable)?;
         let address = listener.local_addr()?;

@@ -59,7 +59,7 @@ fn health(report: &Report) -> Vec<Finding> {
 
 /// Sends a GET request to one master.
 pub async fn get(file: &ClusterFile, url: &str, path: &str) -> Option<Response<Body>> {
-    let client = status::client(url, file.tls().ok()?.as_ref()).ok()?;
+    let client = status::client(url, &file.credentials().ok()?).ok()?;
     let request = Request::get(path).body(Bytes::new()).ok()?;
     Box::pin(client.http(request)).await.ok()
 }

@@ -43,8 +43,8 @@ pub async fn read(
     let masters = report.masters.iter().filter(|it| it.reachable);
     let master = masters.max_by_key(|it| (it.serving, it.revision));
     let master = master.ok_or_else(|| failed("no master is reachable"))?;
-    let tls = file.tls().map_err(|error| failed(&error.to_string()))?;
-    let client = client_within(&master.url, tls.as_ref(), timeout)?;
+    let user = file.credentials().map_err(|error| failed(&error.to_string()))?;
+    let client = client_within(&master.url, &user, timeout)?;
     let request = HistoryRequest { since_seconds: since.as_secs().max(1) };
     let response = Box::pin(client.health_history(request)).await;
     response.map(History::from).map_err(|error| failed(&error.message))

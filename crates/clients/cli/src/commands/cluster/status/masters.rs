@@ -7,7 +7,6 @@ use futures::future::{join, join_all};
 use quorate_client::v1::{Member, ProbeResponse, StatusResponse};
 use quorate_client::{Client, ClientError, ClientOptions, ClusterFile, Code, MasterEntry};
 use quorate_objects::api_address;
-use quorate_pki::Tls;
 use tokio::time::timeout;
 
 /// Timeout for a status request to one master.
@@ -103,16 +102,16 @@ pub fn partition(mut asked: Vec<MasterResponse>) -> (Vec<MasterResponse>, Vec<Ma
 }
 
 /// Queries the masters in the file, and the members that they report.
-pub async fn discover(file: &ClusterFile, tls: Option<&Tls>) -> Vec<MasterResponse> {
-    let mut asked = ask_all(file.masters.clone(), tls).await;
+pub async fn discover(file: &ClusterFile, user: &ClientOptions) -> Vec<MasterResponse> {
+    let mut asked = ask_all(file.masters.clone(), user).await;
     // The file may not know masters that came later.
     let mut unknown = unqueried_members(&asked, &asked);
     if let Some(url) = file.fallback().filter(|_| members(&asked).is_empty()) {
-        let somebody = ask(MasterEntry { url, ..MasterEntry::default() }, tls).await;
+        let somebody = ask(MasterEntry { url, ..MasterEntry::default() }, user).await;
         unknown = unqueried_members(&[somebody], &asked);
     }
     for _ in 0..DISCOVERY_ROUNDS {
-        asked.extend(ask_all(unknown, tls).await);
+        asked.extend(ask_all(unknown, user).await);
         // Without a leader, the master that answered first may have an outdated member list.
         unknown = unqueried_members(&asked, &asked);
     }
@@ -120,13 +119,16 @@ pub async fn discover(file: &ClusterFile, tls: Option<&Tls>) -> Vec<MasterRespon
 }
 
 /// Probes the masters. Returns the response at the API address, if the cluster has one.
-pub async fn probe_all(asked: &mut [MasterResponse], tls: Option<&Tls>) -> Option<MasterResponse> {
+pub async fn probe_all(
+    asked: &mut [MasterResponse],
+    user: &ClientOptions,
+) -> Option<MasterResponse> {
     let entry = api_url(answers(asked)).map(|url| MasterEntry { url, ..MasterEntry::default() });
-    let probes = join_all(asked.iter_mut().map(|master| probe(master, tls)));
-    let floating = join(probes, ask_all(Vec::from_iter(entry), tls)).await.1.pop();
+    let probes = join_all(asked.iter_mut().map(|master| probe(master, user)));
+    let floating = join(probes, ask_all(Vec::from_iter(entry), user)).await.1.pop();
     // The probes have waited for the successor of a leader that did not respond.
     if asked.iter().any(|master| master.answer.is_err()) {
-        join_all(asked.iter_mut().map(|master| refresh(master, tls))).await;
+        join_all(asked.iter_mut().map(|master| refresh(master, user))).await;
     }
     floating
 }
@@ -140,44 +142,43 @@ pub fn api_url<'a>(statuses: impl Iterator<Item = &'a StatusResponse>) -> Option
 }
 
 /// A client of one master only, with a short timeout.
-pub fn client(url: &str, tls: Option<&Tls>) -> Result<Client, ClientError> {
-    client_within(url, tls, STATUS_TIMEOUT)
+pub fn client(url: &str, user: &ClientOptions) -> Result<Client, ClientError> {
+    client_within(url, user, STATUS_TIMEOUT)
 }
 
-pub fn client_within(url: &str, tls: Option<&Tls>, limit: Duration) -> Result<Client, ClientError> {
-    let options = ClientOptions {
-        timeout: limit,
-        attempt_timeout: limit,
-        tls: tls.cloned(),
-        ..ClientOptions::default()
-    };
+pub fn client_within(
+    url: &str,
+    user: &ClientOptions,
+    limit: Duration,
+) -> Result<Client, ClientError> {
+    let options = ClientOptions { timeout: limit, attempt_timeout: limit, ..user.clone() };
     Client::new(vec![url.to_owned()], options)
 }
 
-async fn ask_all(entries: Vec<MasterEntry>, tls: Option<&Tls>) -> Vec<MasterResponse> {
-    join_all(entries.into_iter().map(|entry| ask(entry, tls))).await
+async fn ask_all(entries: Vec<MasterEntry>, user: &ClientOptions) -> Vec<MasterResponse> {
+    join_all(entries.into_iter().map(|entry| ask(entry, user))).await
 }
 
-async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> MasterResponse {
-    let status = async { client(&entry.url, tls)?.statuses().await.remove(0).1 };
+async fn ask(entry: MasterEntry, user: &ClientOptions) -> MasterResponse {
+    let status = async { client(&entry.url, user)?.statuses().await.remove(0).1 };
     // Twice the timeout: a limit on everything, whatever a connection does.
     let answer = timeout(2 * STATUS_TIMEOUT, status).await;
     MasterResponse::new(entry, answer.unwrap_or_else(|_| Err(no_response("request timed out"))))
 }
 
 /// Queries a master again if it has responded before.
-async fn refresh(master: &mut MasterResponse, tls: Option<&Tls>) {
+async fn refresh(master: &mut MasterResponse, user: &ClientOptions) {
     if master.answer.is_ok() {
-        master.answer = ask(master.entry.clone(), tls).await.answer;
+        master.answer = ask(master.entry.clone(), user).await.answer;
     }
 }
 
 /// Has a master that answers try a read and its peers.
-async fn probe(master: &mut MasterResponse, tls: Option<&Tls>) {
+async fn probe(master: &mut MasterResponse, user: &ClientOptions) {
     if master.answer.is_err() {
         return;
     }
-    let probed = async { client_within(&master.entry.url, tls, PROBE_TIMEOUT)?.probe().await };
+    let probed = async { client_within(&master.entry.url, user, PROBE_TIMEOUT)?.probe().await };
     master.probe = match probed.await {
         Ok(probe) => Some(probe),
         // A cluster of release 0.1 must not appear to have lost its quorum.

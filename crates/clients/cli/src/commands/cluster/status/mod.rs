@@ -70,11 +70,10 @@ pub async fn show(file: &ClusterFile, find_process: FindProcessHook) -> Result<(
 
 /// A report in which only names and versions count.
 pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
-    let tls = file.tls()?;
-    let (members, mut seen) =
-        observe::members(Box::pin(masters::discover(file, tls.as_ref())).await);
+    let user = &file.credentials()?;
+    let (members, mut seen) = observe::members(Box::pin(masters::discover(file, user)).await);
     if let Some(source) = masters::most_current(&members) {
-        let nodes = observe::list(&client(&source.entry.url, tls.as_ref())?, &kinds::NODE).await;
+        let nodes = observe::list(&client(&source.entry.url, user)?, &kinds::NODE).await;
         seen.nodes = observe::decode(&nodes, &mut seen.reported);
     }
     let agents: Vec<_> = file.nodes.iter().map(|node| (node.clone(), None)).collect();
@@ -83,10 +82,9 @@ pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
 
 /// The full report, as `status` prints it.
 pub async fn health(file: &ClusterFile, find_process: FindProcessHook) -> Result<Report> {
-    let tls = file.tls()?;
-    let tls = tls.as_ref();
-    let mut asked = Box::pin(masters::discover(file, tls)).await;
-    let floating = Box::pin(masters::probe_all(&mut asked, tls)).await;
+    let user = &file.credentials()?;
+    let mut asked = Box::pin(masters::discover(file, user)).await;
+    let floating = Box::pin(masters::probe_all(&mut asked, user)).await;
     for masters::MasterResponse { entry, pid, .. } in &mut asked {
         *pid = find_process(entry.pid.unwrap_or_default(), &entry.data_dir);
     }
@@ -101,7 +99,7 @@ pub async fn health(file: &ClusterFile, find_process: FindProcessHook) -> Result
     if let Some(source) = leader.or_else(|| masters::most_current(&members)) {
         seen.source.clone_from(&source.entry.name);
         let timeout = if leader.is_some() { LEADER_TIMEOUT } else { masters::STATUS_TIMEOUT };
-        let client = masters::client_within(&source.entry.url, tls, timeout)?;
+        let client = masters::client_within(&source.entry.url, user, timeout)?;
         let request = async {
             leader?;
             observe::verdict(&client).await

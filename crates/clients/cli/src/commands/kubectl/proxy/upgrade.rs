@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, ORIGIN, TRANSFER_ENCODING};
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, HeaderValue, ORIGIN, TRANSFER_ENCODING};
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use quorate_client::Body;
+use quorate_client::{Body, Client};
 use quorate_net_util::http1::{self, SendRequest};
 use quorate_pki::LiveTls;
 use tokio::io::copy_bidirectional;
@@ -24,8 +24,8 @@ type Sender = SendRequest<Empty<Bytes>>;
 
 /// Opens upgraded connections to the masters.
 pub(super) struct Upgrader {
-    /// The masters' URLs, in the order in which they are tried.
-    pub urls: Vec<String>,
+    /// Has the masters' URLs, in the order in which they are tried, and the user's token.
+    pub client: Client,
     pub tls: Option<LiveTls>,
     /// Timeout for a master's response to the handshake.
     pub timeout: Duration,
@@ -49,6 +49,9 @@ impl Upgrader {
             headers.remove(name);
         }
         headers.insert(HOST, host);
+        if let Some(token) = self.client.authorization() {
+            headers.entry(AUTHORIZATION).or_insert(token);
+        }
         let response = timeout(self.timeout, sender.send_request(request)).await?;
         let mut response = response.map_err(io::Error::other)?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -67,8 +70,8 @@ impl Upgrader {
 
     async fn connect_any(&self) -> io::Result<(Sender, HeaderValue)> {
         let mut problems = Vec::new();
-        for url in &self.urls {
-            match self.connect(url).await {
+        for url in self.client.endpoints() {
+            match self.connect(&url).await {
                 Ok(connected) => return Ok(connected),
                 Err(error) => problems.push(format!("{url}: {error}")),
             }
