@@ -83,14 +83,14 @@ impl Default for ClientOptions {
 }
 
 impl ClientOptions {
-    fn settings(&self, endpoints: &[String]) -> Result<Arc<Settings>, ClientError> {
-        let Some(path) = &self.token_file else { return Ok(Arc::default()) };
+    fn settings(&self, endpoints: &[String]) -> Result<Settings, ClientError> {
+        let Some(path) = &self.token_file else { return Ok(Settings::default()) };
         if !endpoints.iter().all(|url| url.starts_with("https:")) {
             return Err(ClientError::bad_request("a bearer token is sent to https:// URLs only"));
         }
         let token = live_token(Source::file(path), None);
         let token = token.map_err(|error| ClientError::bad_request(error.to_string()))?;
-        Ok(Arc::new(Settings { token: Some(token), ..Settings::default() }))
+        Ok(Settings { token: Some(token), ..Settings::default() })
     }
 }
 
@@ -116,7 +116,7 @@ impl Client {
     /// # Errors
     /// When there is no URL, or one is malformed.
     pub fn new(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
-        Self::build(&endpoints, None, options.settings(&endpoints)?, options)
+        Self::build(&endpoints, None, Arc::new(options.settings(&endpoints)?), options)
     }
 
     /// A client of other URLs, as the same user.
@@ -143,8 +143,8 @@ impl Client {
         Ok(Self { pool: Arc::new(pool), options })
     }
 
-    /// A client of the cluster that a `cluster.json` describes, with the certificates beside it.
-    /// It follows their files, unless `options` names certificates.
+    /// A client of the cluster that a `cluster.json` describes, with the certificates or the token
+    /// beside it. It follows their files, unless `options` names its own.
     ///
     /// # Errors
     /// When the file lists no master, or the certificates cannot be read.
@@ -156,10 +156,11 @@ impl Client {
             options.live_tls =
                 file.live_tls().map_err(|e| ClientError::bad_request(e.to_string()))?;
         }
+        options.token_file = options.token_file.or_else(|| file.token_file());
         let fallback = file.fallback().filter(|_| !file.masters.is_empty());
         let over_ipv6 = file.masters.iter().filter(|master| master.url.contains("://["));
         let ipv6_urls = over_ipv6.map(|master| (master.name.clone(), master.url.clone())).collect();
-        let settings = Arc::new(Settings { ipv6_urls, ..Settings::default() });
+        let settings = Arc::new(Settings { ipv6_urls, ..options.settings(&file.urls())? });
         Self::build(&file.urls(), fallback, settings, options)
     }
 

@@ -162,8 +162,7 @@ impl Bundle {
     async fn add_objects(&mut self, file: &ClusterFile, report: &Report) -> Result<()> {
         let reachable = report.masters.iter().filter(|master| master.reachable);
         let Some(master) = reachable.max_by_key(|master| master.revision) else { return Ok(()) };
-        let options =
-            ClientOptions { timeout: SOURCE_TIMEOUT, tls: file.tls()?, ..ClientOptions::default() };
+        let options = ClientOptions { timeout: SOURCE_TIMEOUT, ..file.credentials()? };
         let client = Client::new(vec![master.url.clone()], options)?;
         let sources: [(&Kind, &[&str]); 3] =
             [(&kinds::NODE, NODE_FIELDS), (&kinds::POD, POD_FIELDS), (&kinds::EVENT, EVENT_FIELDS)];
