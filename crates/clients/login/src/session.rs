@@ -123,6 +123,12 @@ impl Session {
         self.expires.saturating_sub((lifetime / 2).clamp(0, MARGIN_SECONDS))
     }
 
+    /// A running command renews later than a starting one. So a short one never exits in the middle
+    /// of a renewal, which would lose the new refresh token.
+    fn can_wait(&self) -> bool {
+        (self.obtained..self.renewal_time().midpoint(self.expires)).contains(&now())
+    }
+
     async fn renew(&mut self) -> Result<()> {
         let granted = match (&self.source, &self.refresh_token) {
             (Source::Command(command), _) => run(command).await,
@@ -181,7 +187,8 @@ pub fn keep_fresh(dir: &Path) -> Result<()> {
         let mut backoff = Backoff::new(CHECK_INTERVAL, MAX_RETRY_INTERVAL);
         loop {
             sleep(backoff.next_delay()).await;
-            if matches!(Session::renewed(&own).await, Ok((_, None))) {
+            let can_wait = Session::load(&own).is_ok_and(|session| session.can_wait());
+            if can_wait || matches!(Session::renewed(&own).await, Ok((_, None))) {
                 backoff.reset();
             }
         }
