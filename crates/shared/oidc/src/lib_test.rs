@@ -57,7 +57,7 @@ fn every_name_gets_the_prefix() {
     assert_eq!(found, Ok(Identity { name, groups, valid_until: NOW + 65 }));
     let found = check(&jwt(), json!({"groups": "one", "aud": ["other", "quorate"]}));
     assert_eq!(found.unwrap().groups, ["sso:one"]);
-    for prefix in ["", "sys", "system:", "system:node:", "a:b:"] {
+    for prefix in ["", "sys", "system:", "system:node:", "quorate:", "a:b:"] {
         let mut jwt = jwt();
         jwt.claim_mappings.username.prefix = prefix.into();
         assert!(check(&jwt, json!({})).is_err(), "{prefix}");

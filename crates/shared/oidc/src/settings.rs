@@ -172,7 +172,7 @@ impl Jwt {
             let field = format!("claimMappings.{name}.prefix");
             if !is_prefix(prefix) {
                 let rule = "must be up to 32 lowercase letters, digits and -, and then a colon, \
-                            such as \"sso:\"; \"system:\" is reserved";
+                            such as \"sso:\"; \"system:\" and \"quorate:\" are reserved";
                 report(&field, prefix, rule);
             } else if earlier.iter().flat_map(Self::mappings).any(|(_, it)| it.prefix == *prefix) {
                 report(&field, prefix, "is that of another issuer; choose another");
@@ -181,11 +181,11 @@ impl Jwt {
     }
 }
 
-/// The cluster issues no certificate to a name with a colon, except under `system:`. And with one
-/// colon, no prefix is the beginning of another.
+/// The users of certificates have no colon, except under `system:`, and their group is
+/// `quorate:users`. And with one colon, no prefix is the beginning of another.
 pub(crate) fn is_prefix(text: &str) -> bool {
     text.strip_suffix(':').is_some_and(|word| {
-        word != "system"
+        !matches!(word, "system" | "quorate")
             && (1..=32).contains(&word.len())
             && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     })
