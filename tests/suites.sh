@@ -134,7 +134,7 @@ suite_migration() {
 
 suite_slow() {
     ignored the_ansible_role the_puppet_module chaos::power_cuts chaos::service_flows chaos::daemons_that_die \
-        chaos::a_deaf_leader chaos::empty_and_older_disks chaos::fault_injection:: network::stale_routes
+        chaos::a_deaf_leader chaos::empty_and_older_disks chaos::fault_injection:: network::stale_routes api::oidc::glewlwyd::
     deploy/cargo.sh nextest run --workspace --test simulator --run-ignored only --no-capture
 }
 

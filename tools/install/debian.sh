@@ -6,6 +6,7 @@
 #   debian.sh rpm        rpm, rpmbuild, rpmkeys and rpmsign in bin
 #   debian.sh qemu-user  qemu-CPU-static in usr/bin, and arm64's C and C++ libraries in usr/aarch64-linux-gnu
 #   debian.sh mariadb    MariaDB's server and client, with the libraries that this system lacks
+#   debian.sh glewlwyd   an OpenID Connect provider, with the libraries that this system lacks
 #   debian.sh uutils     uutils coreutils as usr/bin/coreutils, with the libraries that this system lacks
 #   debian.sh wireguard  wg, wireguard-go and tcpdump in usr/bin
 #   debian.sh glusterfs-12, glusterfs-13
@@ -112,6 +113,11 @@ build_glusterfs_12() { build_glusterfs bookworm system-12; }
 
 build_glusterfs_13() { build_glusterfs $SUITE system; }
 
+build_glewlwyd() {
+    resolve glewlwyd glewlwyd-common dbconfig-no-thanks
+    unpack "$work/root" "${packages[@]}"
+}
+
 build_mariadb() {
     resolve mariadb-server-core mariadb-client-core
     unpack "$work/root" "${packages[@]}"
@@ -213,7 +219,7 @@ digest() { sha256sum <<<"$*" | cut -c 1-12; }
 target=$cache/$part
 case $part in
     etcd) [ -z "${QUORATE_ETCD:-}" ] || exec printenv QUORATE_ETCD ;;
-    mariadb | promtool | puppet | qemu-user | rpm | uutils | wireguard) ;;
+    glewlwyd | mariadb | promtool | puppet | qemu-user | rpm | uutils | wireguard) ;;
     patroni)
         read -ra packages < <(sed -n 's/.*--no-install-recommends \(.*\) \\$/\1/p' "$(dirname "$0")/../../deploy/examples/patroni/Dockerfile")
         target+=-$(digest $SUITE "${packages[@]}")

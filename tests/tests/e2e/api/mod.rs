@@ -16,6 +16,7 @@ mod grpc;
 mod guards;
 mod kubectl;
 mod kubernetes;
+mod oidc;
 mod webhooks;
 mod workstation;
 
@@ -66,4 +67,9 @@ fn grpc() -> Result<()> {
 #[test]
 fn kubectl() -> Result<()> {
     suite::run(Options::default(), [create_secret::cases(), kubectl::cases()])
+}
+
+#[test]
+fn oidc() -> Result<()> {
+    suite::run(Options { nodes: 1, ..Options::default() }, [oidc::cases()])
 }
