@@ -272,7 +272,7 @@ define_codes! {
         meaning: "A master cannot refresh the keys of an OIDC issuer. Tokens that are signed with \
                   known keys, and all certificates, keep working.",
         remedy: "check the provider, the masters' network and spec.authentication of the \
-                 ClusterConfig (docs/sso.md)",
+                 ClusterConfig (docs/single-sign-on.md)",
     }
 
     STANDBY_DOWN("StandbyDown", Warning) {
