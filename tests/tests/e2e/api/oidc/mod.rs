@@ -53,9 +53,10 @@ fn issuer(url: &str, ca: &str) -> Value {
 /// Replaces the issuers, and makes `sso:alice` an administrator.
 async fn configure(cluster: &TestCluster, issuers: &[Value]) -> Result<()> {
     cluster.apply(BINDING).await?;
-    let patch = json!({"spec": {"authentication": {"jwt": issuers}}}).to_string();
-    let args = ["patch", "clusterconfig", "cluster", "--type", "merge", "-p", &patch];
-    cluster.wait("the issuers are set", async || cluster.ok(&args).await).await.map(drop)
+    let config = json!({"apiVersion": "quorate.dev/v1", "kind": "ClusterConfig",
+        "metadata": {"name": "cluster"}, "spec": {"authentication": {"jwt": issuers}}});
+    let apply = async || cluster.apply(&config.to_string()).await;
+    cluster.wait("the issuers are stored", apply).await.map(drop)
 }
 
 async fn trust(cluster: &TestCluster, provider: &Provider) -> Result<()> {
