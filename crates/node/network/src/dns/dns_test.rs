@@ -23,7 +23,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 const WEB: &str = "web.default.svc.cluster.local.";
 
 fn write_zone(dir: &TempDir, records: &Records) {
-    files::replace(&dir.path().join(files::ZONE), &serde_json::to_vec(records).unwrap()).unwrap();
+    replace(&dir.path().join(files::ZONE), &serde_json::to_vec(records).unwrap()).unwrap();
 }
 
 /// Serves the sample zone to 127.0.0.0/24, and forwards to a port on loopback, if one is given.
@@ -221,7 +221,7 @@ async fn handover_loses_no_queued_queries() {
 #[tokio::test]
 async fn reloads_zone_file_unless_invalid() {
     let (dir, resolver) = resolver(None);
-    files::replace(&dir.path().join(files::ZONE), b"{").unwrap();
+    replace(&dir.path().join(files::ZONE), b"{").unwrap();
     // Sleep for longer than the reload interval.
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert_eq!(ask(&resolver, WEB, RecordType::A).await.answers.len(), 1);
