@@ -258,9 +258,7 @@ impl Context {
         })?;
         if self.file.set(file.clone()).is_ok() {
             warn_of_expiry(&file);
-            if file.token_file().is_some() && Session::exists(&file.folder) {
-                quorate_login::keep_fresh(&file.folder)?;
-            }
+            renew_login(&file)?;
         }
         Ok(file)
     }
@@ -345,6 +343,14 @@ impl Context {
 /// The value of a timeout flag. 0 means 24 hours, so that nothing waits forever.
 pub(crate) fn bounded(timeout: Duration) -> Duration {
     if timeout.is_zero() { Duration::from_hours(24) } else { timeout }
+}
+
+/// If the cluster's credential is a login, keeps its token valid while this process runs.
+pub fn renew_login(file: &ClusterFile) -> Result<()> {
+    if file.token_file().is_some() && Session::exists(&file.folder) {
+        quorate_login::keep_fresh(&file.folder)?;
+    }
+    Ok(())
 }
 
 /// The context that a cluster file belongs to.

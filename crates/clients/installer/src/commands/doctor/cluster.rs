@@ -6,6 +6,7 @@ use hyper::header::DATE;
 use hyper::{Request, Response};
 use jiff::fmt::rfc2822::DateTimeParser;
 use quorate_cli::commands::cluster::status::{self, Master, Report};
+use quorate_cli::context::renew_login;
 use quorate_client::{Body, ClusterFile};
 use quorate_health::Health;
 use quorate_objects::time;
@@ -19,6 +20,11 @@ const MAX_SKEW_SECONDS: i64 = 3;
 
 /// Appends the cluster's findings, and returns its status report.
 pub async fn check(file: &ClusterFile, findings: &mut Vec<Finding>) -> Option<Report> {
+    if let Err(error) = renew_login(file) {
+        let remedy = "check that the provider is up, or use a context with a certificate";
+        findings.push(Finding::failure("cluster", error.message(), remedy));
+        return None;
+    }
     let report = match Box::pin(status::health(file, process::find)).await {
         Ok(report) => report,
         Err(error) => {
