@@ -52,7 +52,9 @@ impl Ipv6Listeners {
         let interface = interface_of(*self.ipv4.ip())?;
         let table = std::fs::read_to_string(ADDRESSES_FILE)
             .map_err(|error| format!("failed to read {ADDRESSES_FILE}: {error}"))?;
-        let wanted = stable_addresses(&table, interface.as_deref());
+        let mut wanted = stable_addresses(&table, interface.as_deref());
+        // Routed hosts keep public addresses on `lo`, and a master on loopback may trust every client.
+        wanted.retain(|ip| ip.is_loopback() || !self.ipv4.ip().is_loopback());
         self.open.retain(|ip, _| wanted.contains(ip));
         if wanted.is_empty() {
             let place = interface.as_deref().unwrap_or("the machine");
