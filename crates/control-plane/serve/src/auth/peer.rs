@@ -18,7 +18,7 @@ pub struct Peer {
     pub plain: bool,
     /// The client certificate, and the verifier that checks whether it is still valid.
     pub certificate: Option<(Arc<Presented>, Gate)>,
-    /// For [`Self::close_after`]; `None` without TLS.
+    /// For [`Self::close_after`]; `None` without TLS, or with a certificate.
     pub closer: Option<mpsc::Sender<BoxFuture<'static, ()>>>,
 }
 

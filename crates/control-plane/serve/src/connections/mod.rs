@@ -197,13 +197,17 @@ where
 /// is no longer trusted, or because the ID token that has upgraded it is no longer valid.
 fn invalidated(peer: &mut Peer) -> impl Future<Output = String> + use<> {
     let (certificate, refused) = (peer.certificate.clone(), peer.refusal().is_some());
-    let (closer, mut ends) = mpsc::channel(1);
-    peer.closer = Some(closer);
+    let (closer, ends) = certificate.is_none().then(|| mpsc::channel(1)).unzip();
+    peer.closer = closer;
     async move {
         let Some((presented, gate)) = certificate else {
-            let Some(end) = ends.recv().await else { return std::future::pending().await };
-            end.await;
-            return "the ID token has expired, or is no longer accepted".to_owned();
+            if let Some(mut ends) = ends
+                && let Some(end) = ends.recv().await
+            {
+                end.await;
+                return "the ID token has expired, or is no longer accepted".to_owned();
+            }
+            return std::future::pending().await;
         };
         if refused {
             tokio::time::sleep(REFUSED_LINGER).await;
