@@ -42,6 +42,12 @@ impl Start<'_> {
         own.any(|record| record.devices.contains_key(resource))
     }
 
+    /// Whether the container has been started here before.
+    pub(crate) fn is_restart(&self) -> bool {
+        let mut own = self.records.iter().filter(|record| record.pod.uid == self.uid());
+        own.any(|record| record.container == self.container.name)
+    }
+
     /// Whether another container of the pod can run at the same time. An init container has ended
     /// before any later one starts, unless it is a sidecar.
     fn overlaps(&self, other: &str) -> bool {

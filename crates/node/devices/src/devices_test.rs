@@ -16,6 +16,12 @@ async fn may_start(plugins: &DevicePlugins, records: &[ContainerInfo]) -> bool {
 async fn pods_wait_for_a_known_plugin() {
     let root = tempfile::tempdir().unwrap();
     let plugins = DevicePlugins::new(root.path());
+    assert!(!may_start(&plugins, &[]).await, "the node lacks the resource");
+    let earlier = ContainerInfo { devices: BTreeMap::new(), ..record("p", RunState::Exited, "a") };
+    assert!(may_start(&plugins, &[earlier]).await, "its removal prevents no restart");
+    let manual = json!({"metadata": {}, "status": {"capacity": {GPU: "1"}}});
+    let manual: Node = serde_json::from_value(manual).unwrap();
+    plugins.observe(&manual);
     assert!(may_start(&plugins, &[]).await, "a resource without a plugin is only counted");
     assert!(!may_start(&plugins, &[record("p", RunState::Exited, "a")]).await);
 
@@ -29,7 +35,7 @@ async fn pods_wait_for_a_known_plugin() {
         assert_eq!((supply.capacity, supply.healthy, supply.status), (None, 0, status));
         tokio::time::advance(report::GRACE).await;
     }
-    plugins.observe(&Node::default());
+    plugins.observe(&manual);
     assert!(may_start(&plugins, &[]).await);
 }
 

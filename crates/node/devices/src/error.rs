@@ -7,6 +7,11 @@ use thiserror::Error;
 /// Why a container cannot have its devices of one resource yet.
 #[derive(Debug, Error)]
 pub enum DeviceError {
+    #[error(
+        "this node has no {resource}; run its device plugin here, add it to the node's capacity, \
+         or use another node"
+    )]
+    Missing { resource: String },
     #[error("the device plugin of {resource} is unavailable: {why}")]
     Unavailable { resource: String, why: String },
     #[error(

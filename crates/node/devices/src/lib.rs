@@ -43,6 +43,8 @@ struct Resources {
     plugins: BTreeMap<String, Plugin>,
     /// Those whose conditions the Node had when it was last seen.
     recorded: BTreeSet<String>,
+    /// All resources that it had then, with or without a plugin.
+    advertised: BTreeSet<String>,
 }
 
 /// The device plugins of a node.
@@ -95,7 +97,9 @@ impl DevicePlugins {
     pub fn observe(&self, object: &Node) {
         let now: BTreeSet<String> = node::device_resources(object).map(str::to_owned).collect();
         let mut resources = self.resources.lock();
-        let Resources { plugins, recorded } = &mut *resources;
+        let Resources { plugins, recorded, advertised } = &mut *resources;
+        let lists = object.status.iter().flat_map(|status| [&status.capacity, &status.allocatable]);
+        *advertised = lists.flatten().flat_map(BTreeMap::keys).cloned().collect();
         plugins.retain(|name, plugin| {
             let removed = recorded.contains(name) && !now.contains(name);
             !removed || matches!(plugin.state(), State::Connected { .. })
@@ -123,8 +127,8 @@ impl DevicePlugins {
         }
     }
 
-    /// Reserves a container's devices, and has their plugins prepare them. Resources without a
-    /// plugin are only counted, by the scheduler.
+    /// Reserves a container's devices, and has their plugins prepare them. The node's other
+    /// resources are only counted, by the scheduler.
     ///
     /// # Errors
     /// If the container must not start yet.
@@ -141,7 +145,10 @@ impl DevicePlugins {
                 None if start.has_had(name) => {
                     return Err(DeviceError::Unavailable { resource, why: NOT_REGISTERED.into() });
                 }
-                None => continue,
+                None if start.is_restart() || self.resources.lock().advertised.contains(name) => {
+                    continue;
+                }
+                None => return Err(DeviceError::Missing { resource }),
             };
             if count > MAX_DEVICES {
                 return Err(DeviceError::TooMany { resource, limit: MAX_DEVICES });
