@@ -40,6 +40,18 @@ async fn pods_wait_for_a_known_plugin() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_plugin_that_never_lists_devices_is_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let plugins = DevicePlugins::new(root.path());
+    plugins.resources.lock().plugins.insert(GPU.to_owned(), Plugin::expected());
+    for capacity in [None, Some(0)] {
+        plugins.publish();
+        assert_eq!(plugins.report.borrow()[GPU].capacity, capacity);
+        tokio::time::advance(report::GRACE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hung_plugin_times_out() {
     let root = tempfile::tempdir().unwrap();
     let _never_accepts = UnixListener::bind(root.path().join("a.sock")).unwrap();

@@ -120,8 +120,15 @@ impl DevicePlugins {
     fn publish(&self) {
         let resources = self.resources.lock();
         let plugins = resources.plugins.iter();
-        let now: Report =
+        let mut now: Report =
             plugins.map(|(name, one)| (name.clone(), Supply::of(self.state_of(one)))).collect();
+        for (name, supply) in &mut now {
+            // Masters drop the condition of a resource without a capacity, which would hide a
+            // plugin that has never listed its devices.
+            if supply.status == "False" && !resources.recorded.contains(name) {
+                supply.capacity.get_or_insert(0);
+            }
+        }
         if *self.report.borrow() != now {
             self.report.send_replace(now);
         }
