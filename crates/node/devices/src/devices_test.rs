@@ -9,7 +9,9 @@ async fn may_start(plugins: &DevicePlugins, records: &[ContainerInfo]) -> bool {
     let (pod, active) = (pod("p"), BTreeSet::new());
     let container = &pod.spec.as_ref().unwrap().containers[0];
     let start = Start { pod: &pod, container, records, active: &active };
-    plugins.allocate(&start, true).await.is_ok()
+    let allowed = plugins.check(&start).is_ok();
+    assert_eq!(plugins.allocate(&start, true).await.is_ok(), allowed);
+    allowed
 }
 
 #[tokio::test(start_paused = true)]

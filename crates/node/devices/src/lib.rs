@@ -29,7 +29,7 @@ pub use allocation::{Start, wanted};
 use client::Client;
 pub use edits::Edits;
 pub use error::{CallError, DeviceError};
-use plugin::{NOT_REGISTERED, Plugin, State};
+use plugin::{Health, NOT_REGISTERED, Plugin, State};
 pub use report::{Report, Supply, advertise};
 pub use socket::clean_up;
 
@@ -37,6 +37,8 @@ pub use socket::clean_up;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Of one resource in one container, whose label lists them.
 const MAX_DEVICES: usize = 4096;
+
+type Source = (Arc<Client>, Arc<Health>);
 
 #[derive(Default)]
 struct Resources {
@@ -134,6 +136,37 @@ impl DevicePlugins {
         }
     }
 
+    /// The plugin of a resource and its devices; `None` if the resource has no plugin.
+    fn source(&self, start: &Start<'_>, name: &str) -> Result<Option<Source>, DeviceError> {
+        let resource = name.to_owned();
+        let resources = self.resources.lock();
+        match resources.plugins.get(name).map(|one| self.state_of(one)) {
+            Some(State::Connected { client, devices }) => Ok(Some((client, devices))),
+            Some(State::Absent { why, .. }) => Err(DeviceError::Unavailable { resource, why }),
+            None if start.has_had(name) => {
+                Err(DeviceError::Unavailable { resource, why: NOT_REGISTERED.into() })
+            }
+            None if start.is_restart() || resources.advertised.contains(name) => Ok(None),
+            None => Err(DeviceError::Missing { resource }),
+        }
+    }
+
+    /// Checks that a container's devices are there, without reserving them or calling a plugin.
+    ///
+    /// # Errors
+    /// If the container must not start yet.
+    pub fn check(&self, start: &Start<'_>) -> Result<(), DeviceError> {
+        for (name, count) in wanted(start.container) {
+            let Some((_, devices)) = self.source(start, name)? else { continue };
+            let candidates = self.reservations.lock().candidates(start, name, &devices);
+            let free = candidates.kept.len() + candidates.free.len();
+            if free < count {
+                return Err(DeviceError::TooFew { resource: name.to_owned(), wanted: count, free });
+            }
+        }
+        Ok(())
+    }
+
     /// Reserves a container's devices, and has their plugins prepare them. The node's other
     /// resources are only counted, by the scheduler.
     ///
@@ -143,20 +176,7 @@ impl DevicePlugins {
         let mut edits = Edits::default();
         for (name, count) in wanted(start.container) {
             let resource = name.to_owned();
-            let state = self.resources.lock().plugins.get(name).map(|one| self.state_of(one));
-            let (client, devices) = match state {
-                Some(State::Connected { client, devices }) => (client, devices),
-                Some(State::Absent { why, .. }) => {
-                    return Err(DeviceError::Unavailable { resource, why });
-                }
-                None if start.has_had(name) => {
-                    return Err(DeviceError::Unavailable { resource, why: NOT_REGISTERED.into() });
-                }
-                None if start.is_restart() || self.resources.lock().advertised.contains(name) => {
-                    continue;
-                }
-                None => return Err(DeviceError::Missing { resource }),
-            };
+            let Some((client, devices)) = self.source(start, name)? else { continue };
             if count > MAX_DEVICES {
                 return Err(DeviceError::TooMany { resource, limit: MAX_DEVICES });
             }

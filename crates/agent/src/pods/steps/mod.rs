@@ -198,6 +198,7 @@ async fn start_container(
     let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
     let events = Recorder::new(context, metadata::pod_ref(pod));
     let previous = newest(records, params.role, name);
+    Box::pin(devices::check(context, pod, &container)).await?;
     let (local_image, image) =
         image_or_answer(context, pod, &container, params.role, previous, &events).await?;
     let needs_user = resolve::leaves_user_to_image(pod, &container);
