@@ -101,7 +101,7 @@ async fn small_server() -> (SocketAddr, tokio_util::sync::DropGuard) {
     let (address, cancel) = (listener.local_addr().unwrap(), CancellationToken::new());
     let (_, leader) = tokio::sync::watch::channel(quorate_registry::LeaderContact::Reached);
     tokio::spawn(serve(
-        (Listener::Real(listener), tokio::sync::mpsc::channel(1).1),
+        (Listener::Real(listener), mpsc::channel(1).1),
         None,
         Arc::new(|| None),
         service,
