@@ -12,27 +12,33 @@ use futures::future::BoxFuture;
 use http_body::{Frame, SizeHint};
 use quorate_serve::auth::{Peer, Validity};
 use quorate_serve::error::unavailable;
+use tokio_util::sync::CancellationToken;
 
 /// The ID token of a request, and its connection.
 pub(super) struct Limit {
     validity: Validity,
     peer: Arc<Peer>,
+    /// Set before the handler sees that its input is cut off.
+    cut: CancellationToken,
 }
 
 impl Limit {
     /// Boxed, because the futures of all requests have room for it.
     pub(super) fn of<B>(request: &Request<B>, validity: Validity) -> Option<Box<Self>> {
         let peer = Arc::clone(request.extensions().get::<Arc<Peer>>()?);
-        Some(Box::new(Self { validity, peer }))
+        Some(Box::new(Self { validity, peer, cut: CancellationToken::new() }))
     }
 }
 
 /// Cuts off a stream's input, also if its client does not read the response.
 pub(super) fn request(body: Body, limit: Option<&Limit>) -> Body {
-    match limit {
-        Some(limit) => Expiring::wrap(body, limit.validity.clone().ended(), false),
-        None => body,
-    }
+    let Some(limit) = limit else { return body };
+    let (ended, cut) = (limit.validity.clone().ended(), limit.cut.clone());
+    let end = async move {
+        ended.await;
+        cut.cancel();
+    };
+    Expiring::wrap(body, end, false)
 }
 
 pub(super) fn response(
@@ -40,12 +46,16 @@ pub(super) fn response(
     limit: Option<Box<Limit>>,
     is_grpc: bool,
 ) -> Response<Body> {
-    let Some(Limit { validity, peer }) = limit.map(|limit| *limit) else { return response };
+    let Some(Limit { validity, peer, cut }) = limit.map(|limit| *limit) else { return response };
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         peer.close_after(Box::pin(validity.ended()));
         return response;
     }
-    response.map(|body| Expiring::wrap(body, validity.ended(), is_grpc))
+    // A handler that has lost its input may end its output, which must not look like a normal end.
+    let end = async move {
+        let _ = cut.run_until_cancelled_owned(validity.ended()).await;
+    };
+    response.map(|body| Expiring::wrap(body, end, is_grpc))
 }
 
 struct Expiring {
@@ -74,8 +84,10 @@ impl http_body::Body for Expiring {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let Some((body, end)) = &mut self.open else { return Poll::Ready(None) };
+        // The body comes first, so that a frame that the cut has caused is never passed on.
+        let frame = Pin::new(body).poll_frame(context);
         if end.as_mut().poll(context).is_pending() {
-            return Pin::new(body).poll_frame(context);
+            return frame;
         }
         self.open = None;
         // With this code clients resume, with their current token. One that has none is then refused.
@@ -109,5 +121,16 @@ mod tests {
         let collected = wrap(true).collect().await.unwrap();
         assert_eq!(collected.trailers().unwrap()["grpc-status"], "14");
         assert!(collected.to_bytes().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_body_that_ends_because_of_the_cut_has_no_normal_end() {
+        let cut = CancellationToken::new();
+        let end = cut.clone().cancelled_owned();
+        let output = futures::stream::poll_fn(move |_| {
+            cut.cancel();
+            Poll::Ready(None::<std::io::Result<Bytes>>)
+        });
+        assert!(Expiring::wrap(Body::from_stream(output), end, false).collect().await.is_err());
     }
 }
