@@ -10,8 +10,8 @@ use axum::http::{HeaderMap, Request, Response, StatusCode};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body::{Frame, SizeHint};
+use quorate_serve::auth::call::token_ended;
 use quorate_serve::auth::{Peer, Validity};
-use quorate_serve::error::unavailable;
 use tokio_util::sync::CancellationToken;
 
 /// The ID token of a request, and its connection.
@@ -90,8 +90,7 @@ impl http_body::Body for Expiring {
             return frame;
         }
         self.open = None;
-        // With this code clients resume, with their current token. One that has none is then refused.
-        let status = unavailable("the stream's ID token has expired, or is no longer accepted");
+        let status = token_ended();
         let mut trailers = HeaderMap::new();
         if self.has_trailers && status.add_header(&mut trailers).is_ok() {
             return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
@@ -111,6 +110,7 @@ impl http_body::Body for Expiring {
 #[cfg(test)]
 mod tests {
     use http_body_util::BodyExt as _;
+    use quorate_serve::auth::call::is_token_ended;
 
     use super::*;
 
@@ -121,6 +121,12 @@ mod tests {
         let collected = wrap(true).collect().await.unwrap();
         assert_eq!(collected.trailers().unwrap()["grpc-status"], "14");
         assert!(collected.to_bytes().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_grpc_handler_can_tell_why_its_input_has_failed() {
+        let input = tonic::body::Body::new(Expiring::wrap(Body::from("input"), async {}, false));
+        assert!(is_token_ended(&input.collect().await.unwrap_err()));
     }
 
     #[tokio::test]

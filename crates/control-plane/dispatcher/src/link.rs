@@ -17,7 +17,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::link_start::Options;
 use quorate_proto::v1::stream_request::Kind;
 use quorate_registry::{Consistency, LeaderContact};
-use quorate_serve::auth::call::{authenticated, caller};
+use quorate_serve::auth::call::{authenticated, caller, is_token_ended};
 use quorate_serve::error::{bad_request, registry_status};
 use quorate_serve::idempotency;
 use tokio::sync::mpsc;
@@ -119,7 +119,13 @@ async fn relay(
     let to_agent = async {
         let message = |data: Bytes| v1::Input { data: Some(v1::input::Data::Stdin(data)) };
         let mut is_confirmed = false;
-        while let Ok(Some(request)) = requests.message().await {
+        loop {
+            let request = match requests.message().await {
+                Ok(Some(request)) => request,
+                // Only the link ends. The client's next one is authorized with its current token.
+                Err(status) if is_token_ended(&status) => return,
+                Ok(None) | Err(_) => break,
+            };
             is_confirmed |= !request.data.is_empty();
             let _ = input.send(message(request.data)).await;
         }
