@@ -33,7 +33,8 @@ pub enum Refusal {
     #[error("the ID token is malformed, or has no valid signature")]
     Signature,
     #[error(
-        "the ID token's signing key is unknown; `quorate status` shows if the provider is down"
+        "the ID token's signing key is unknown; get a new token, as with `quorate login`, or see \
+         in `quorate status` if the provider is down"
     )]
     UnknownKey,
     #[error("the ID token has expired; get a new one, as with `quorate login`")]
