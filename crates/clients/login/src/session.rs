@@ -116,6 +116,12 @@ impl Session {
         Ok((session, failure))
     }
 
+    /// A text claim of the token, unverified, and escaped for a terminal.
+    #[must_use]
+    pub fn claim(&self, name: &str) -> Option<String> {
+        Some(unverified_claims(&self.id_token)?[name].as_str()?.escape_debug().to_string())
+    }
+
     /// When the token is to be replaced.
     #[must_use]
     pub fn renewal_time(&self) -> i64 {

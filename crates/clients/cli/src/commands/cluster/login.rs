@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::Request;
-use quorate_client::{Client, ClientOptions, ClusterFile, Contexts, v1};
+use quorate_client::{Client, ClientError, ClientOptions, ClusterFile, Code, Contexts, v1};
 use quorate_login::{LoginError, Provider, Session, Source};
 use quorate_pki::Tls;
 use serde_json::{Value, json};
@@ -101,8 +101,9 @@ impl Login {
             token_file: Some(token.path().to_owned()),
             ..ClientOptions::default()
         };
-        let client = Client::new(urls, options)?;
-        let status = Box::pin(client.status()).await?;
+        let explained = |error| explain(error, &session.claim("iss").unwrap_or_default());
+        let client = Client::new(urls, options).map_err(explained)?;
+        let status = Box::pin(client.status()).await.map_err(explained)?;
         let user = Box::pin(describe_user(&client)).await?;
         if let Some(server) = &self.server {
             if saved.is_some_and(|saved| saved.cluster_id != status.cluster_id) {
@@ -170,6 +171,25 @@ impl Login {
     }
 }
 
+/// Replaces the client's advice, which is its last line, with one that fits a login.
+fn explain(error: ClientError, issuer: &str) -> CliError {
+    let problem = error.message.rsplit_once('\n').map_or(error.message.as_str(), |it| it.0);
+    if error.is_certificate_rejected() {
+        CliError::local(format!(
+            "{problem}\nCheck --server and --certificate-authority, which takes the cluster's \
+             current ca.crt."
+        ))
+    } else if error.code == Code::Unauthenticated && problem == "Unauthorized" {
+        // Masters give a reason for every other refusal of an ID token.
+        CliError::local(format!(
+            "the cluster does not know the token's issuer \"{issuer}\"; spec.authentication of the \
+             ClusterConfig must have exactly this URL, with the same trailing slash or none"
+        ))
+    } else {
+        error.into()
+    }
+}
+
 fn first_login() -> CliError {
     CliError::local(
         "a first login needs NAME, --server and --certificate-authority, and either --issuer with \
@@ -229,5 +249,23 @@ impl LoginCredential {
             "apiVersion": PLUGIN_API_VERSION, "kind": "ExecCredential",
             "status": {"token": session.id_token, "expirationTimestamp": renewal},
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_login_names_what_to_change() {
+        let text = |code, reason: &str, message: &str| {
+            explain(ClientError::new(code, reason, message), "https://sso/").message()
+        };
+        let unknown = text(Code::Unauthenticated, "Unauthorized", "Unauthorized\nadvice");
+        assert!(unknown.contains(r#""https://sso/"; spec.authentication"#), "{unknown}");
+        let expired = "Unauthorized: the ID token has expired";
+        assert_eq!(text(Code::Unauthenticated, "Unauthorized", expired), expired);
+        let ca = text(Code::Unavailable, "CertificateRejected", "failed:\n  why\nadvice");
+        assert!(ca.starts_with("failed:\n  why\nCheck --server and --certificate-auth"), "{ca}");
     }
 }
