@@ -17,7 +17,7 @@ pub enum LoginError {
     #[error("{url}: {problem}")]
     Provider { url: String, problem: String },
     /// An error response of OAuth.
-    #[error("the provider refused the request: {code:?} {description:?}")]
+    #[error("the provider refused the request: {code:?} {description:?}{}", hint(.code))]
     Refused { code: String, description: String },
     #[error("the provider returned no valid ID token")]
     NoIdToken,
@@ -38,3 +38,12 @@ pub enum LoginError {
 }
 
 type Result<T, E = LoginError> = std::result::Result<T, E>;
+
+fn hint(code: &str) -> &'static str {
+    match code {
+        "invalid_client" | "unauthorized_client" => {
+            "; check --client-id, its secret if it has one, and that the provider allows it this flow"
+        }
+        _ => "",
+    }
+}

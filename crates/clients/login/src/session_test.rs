@@ -44,3 +44,10 @@ fn a_wrong_clock_does_not_shorten_a_token() {
     assert_eq!(session.renewal_time() - session.obtained, 240);
     assert_eq!(session.refresh_token.as_deref(), Some("kept"));
 }
+
+#[test]
+fn a_refused_client_names_its_flag() {
+    let text = |code| crate::provider::refused(code, "").to_string();
+    assert!(text("unauthorized_client").contains("--client-id"));
+    assert!(!text("access_denied").contains("--client-id"));
+}
