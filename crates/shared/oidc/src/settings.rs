@@ -147,9 +147,10 @@ impl Jwt {
             report("issuer.audiences", "", &rule);
         }
         let is_pem = |it: &str| it.len() <= MAX_CA_BYTES && it.contains("-----BEGIN CERTIFICATE");
-        if certificate_authority.as_deref().is_some_and(|text| !is_pem(text)) {
-            let rule = "must be at most 32 KiB of certificates in PEM format, not in base64";
-            report("issuer.certificateAuthority", "", rule);
+        if let Some(text) = certificate_authority.as_deref().filter(|text| !is_pem(text)) {
+            let rule = "must be at most 32 KiB of certificates as PEM text, not a path or base64";
+            let start: String = text.lines().take(1).flat_map(str::chars).take(64).collect();
+            report("issuer.certificateAuthority", &start, rule);
         }
         let rules = &self.claim_validation_rules;
         let is_incomplete = |it: &ClaimRule| it.claim.is_empty() || it.required_value.is_empty();
