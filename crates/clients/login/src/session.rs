@@ -53,7 +53,7 @@ pub struct Session {
     pub id_token: String,
     refresh_token: Option<String>,
     obtained: i64,
-    expires: i64,
+    pub expires: i64,
 }
 
 impl Session {

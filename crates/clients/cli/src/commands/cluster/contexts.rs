@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use quorate_client::{ClusterFile, ClusterFileError, Contexts};
+use quorate_login::Session;
 use serde::Serialize;
 use serde_json::json;
 
@@ -143,12 +144,20 @@ impl Entry {
             Ok(file) => file.tls().err().map(|error| format!("context {name:?}: {error}")),
             Err(error) => Some(error.to_string()),
         };
+        let (user, expires) =
+            match (certificate, file.and_then(|it| Session::load(&it.folder).ok())) {
+                (Some(info), _) => (Some(info.subject.common_name), Some(info.not_after)),
+                (None, Some(it)) => {
+                    (it.claim("email").or_else(|| it.claim("sub")), Some(it.expires))
+                }
+                (None, None) => (None, None),
+            };
         Self {
             current: is_current(contexts, &name),
             directory: file.map(|it| it.folder.clone()),
             masters: file.iter().flat_map(|it| &it.masters).map(|it| it.url.clone()).collect(),
-            expires: certificate.as_ref().map(|info| format_time(info.not_after)),
-            user: certificate.map(|info| info.subject.common_name),
+            expires: expires.map(format_time),
+            user,
             problem,
             name,
         }
