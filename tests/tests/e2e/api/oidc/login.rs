@@ -16,9 +16,10 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use super::apis::POD;
 use super::provider::{CLIENT, LOGIN_LIFETIME, Provider, now};
 use super::{configure, first_master, issuer, trust, wait_accepted};
-use crate::support::free_port;
+use crate::support::{ClusterExt as _, free_port};
 
 /// A user's machine, which has the cluster's CA and no certificate.
 pub struct Workstation {
@@ -102,8 +103,12 @@ pub async fn a_login_renews_itself(cluster: &TestCluster) -> Result<()> {
     };
     cluster.wait("the proxy serves", proxied).await?;
     timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no list")??;
+    cluster.start_pod(POD, POD, json!({})).await?;
+    let mut logs = user.spawn(&["logs", "--follow", POD])?;
+    let script = "until [ -e /dev/shm/go ]; do sleep 0.2; done; echo resumed";
+    let exec = user.spawn(&["exec", POD, "--", "sh", "-c", script])?;
 
-    // Both outlast every token that has been issued so far, though a refresh token works only once.
+    // All outlast every token that has been issued so far, though a refresh token works only once.
     let last = provider.token(json!({"exp": now() + LOGIN_LIFETIME}));
     wait_accepted(cluster, &last, false).await?;
     proxied().await?;
@@ -114,6 +119,10 @@ pub async fn a_login_renews_itself(cluster: &TestCluster) -> Result<()> {
         anyhow::Ok(())
     };
     timeout(WAIT_TIMEOUT, seen).await.context("the watch has missed a change")??;
+    user.run(&["exec", POD, "--", "touch", "/dev/shm/go"]).await?.ok()?;
+    let exec = timeout(WAIT_TIMEOUT, exec.wait_with_output()).await.context("exec hangs")??;
+    ensure!(exec.status.success() && exec.stdout == b"resumed\n", "{exec:?}");
+    ensure!(logs.try_wait()?.is_none(), "the log has ended with its token");
     has(&user.run(&["status"]).await?.stdout, &[&cluster.leader().await?])?;
 
     // The provider ends the session.

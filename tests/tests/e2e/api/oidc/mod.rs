@@ -130,7 +130,7 @@ async fn streams_end_with_their_token(cluster: &TestCluster) -> Result<()> {
     trust(cluster, &provider).await?;
     cluster.start_pod(POD, POD, json!({})).await?;
     let lasting = open_streams(cluster, &provider.token(json!({}))).await?;
-    let expiry = now() + 5;
+    let expiry = now() + 10;
     let expiring = open_streams(cluster, &provider.token(json!({"exp": expiry}))).await?;
     let expire_and_remove = async {
         let times = ends(expiring).await?;
