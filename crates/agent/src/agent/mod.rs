@@ -228,10 +228,13 @@ impl Agent {
 
     /// Notifies the components affected by a change of assignments.
     fn apply_change(&mut self, change: &quorate_assignments::Change) {
-        if let Some(plugins) = self.context.devices.as_ref().filter(|_| change.node)
-            && let Some(node) = self.shared.read().node()
-        {
-            plugins.observe(node);
+        if let Some(plugins) = self.context.devices.as_ref().filter(|_| change.node) {
+            let lacks_devices = self.shared.read().node().is_some_and(|node| plugins.observe(node));
+            // Before the next status, which must not bring back a removed resource.
+            self.problems.devices.clone_from(&plugins.subscribe().borrow());
+            if lacks_devices {
+                self.report_node_again();
+            }
         }
         if change.pods {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();

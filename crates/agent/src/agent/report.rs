@@ -49,6 +49,14 @@ impl Agent {
         }
     }
 
+    /// Makes `send` repeat the node's status, even if one is in flight.
+    pub(super) fn report_node_again(&mut self) {
+        self.reported_problems = None;
+        if let Some(sent) = &mut self.in_flight {
+            sent.problems = None;
+        }
+    }
+
     /// The next time `send` must run even without an event: the ack timeout, or the end of the
     /// retry delay.
     pub(super) fn due(&self) -> Instant {

@@ -53,6 +53,41 @@ async fn a_plugin_that_never_lists_devices_is_reported() {
     }
 }
 
+fn node_with(capacity: serde_json::Value) -> Node {
+    let condition = json!({"type": format!("DevicePlugin:{GPU}"), "status": "True"});
+    let status =
+        json!({"capacity": capacity, "allocatable": {GPU: "1"}, "conditions": [condition]});
+    serde_json::from_value(json!({"metadata": {}, "status": status})).unwrap()
+}
+
+#[test]
+fn a_node_must_have_a_connected_plugins_resource() {
+    let supply =
+        Supply { capacity: Some(1), healthy: 1, status: "True", reason: "", message: None };
+    let supplies = Report::from([(GPU.to_owned(), supply)]);
+    assert!(report::missing(&supplies, &node_with(json!({GPU: "1"}))).is_empty());
+    for object in [node_with(json!({})), Node::default()] {
+        assert!(report::missing(&supplies, &object).contains(GPU));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_reported_once_and_a_removal_is_final() {
+    let root = tempfile::tempdir().unwrap();
+    let plugins = DevicePlugins::new(root.path());
+    plugins.resources.lock().plugins.insert(GPU.to_owned(), Plugin::expected());
+    tokio::time::advance(report::GRACE).await;
+    assert!(plugins.observe(&Node::default()));
+    assert!(!plugins.observe(&Node::default()), "the master drops the resource");
+
+    // A restarted agent first sees its cached Node, which may predate the removal.
+    for plugins in [plugins, DevicePlugins::new(root.path())] {
+        assert!(!plugins.observe(&node_with(json!({GPU: "1"}))));
+        assert!(!plugins.observe(&Node::default()));
+        assert!(plugins.report.borrow().is_empty());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_hung_plugin_times_out() {
     let root = tempfile::tempdir().unwrap();

@@ -47,6 +47,8 @@ struct Resources {
     recorded: BTreeSet<String>,
     /// All resources that it had then, with or without a plugin.
     advertised: BTreeSet<String>,
+    /// The reported ones that it lacked then.
+    missing: BTreeSet<String>,
 }
 
 /// The device plugins of a node.
@@ -96,10 +98,24 @@ impl DevicePlugins {
 
     /// Learns from the Node which resources belong to plugins, and forgets an absent plugin whose
     /// resource an operator has removed. Call it before pods start.
-    pub fn observe(&self, object: &Node) {
+    ///
+    /// Returns whether the report must be sent again, because the Node has come to lack a part of it.
+    /// That is true once for each loss, so a master that drops the part causes no write loop.
+    pub fn observe(&self, object: &Node) -> bool {
+        self.learn(object);
+        // At once, so that a forgotten plugin that returns changes the report.
+        self.publish();
+        let now = report::missing(&self.report.borrow(), object);
+        let mut resources = self.resources.lock();
+        let is_new = !now.is_subset(&resources.missing);
+        resources.missing = now;
+        is_new
+    }
+
+    fn learn(&self, object: &Node) {
         let now: BTreeSet<String> = node::device_resources(object).map(str::to_owned).collect();
         let mut resources = self.resources.lock();
-        let Resources { plugins, recorded, advertised } = &mut *resources;
+        let Resources { plugins, recorded, advertised, .. } = &mut *resources;
         let lists = object.status.iter().flat_map(|status| [&status.capacity, &status.allocatable]);
         *advertised = lists.flatten().flat_map(BTreeMap::keys).cloned().collect();
         plugins.retain(|name, plugin| {

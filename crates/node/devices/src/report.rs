@@ -1,10 +1,11 @@
 //! What the Node's status says about each resource of a plugin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::NodeStatus;
+use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use quorate_objects::node;
 
 use crate::plugin::{Health, State};
 
@@ -66,4 +67,15 @@ pub fn advertise(report: &Report, registered: &NodeStatus, status: &mut NodeStat
         capacity.extend(supply.capacity.map(|all| (name.clone(), Quantity(all.to_string()))));
         allocatable.insert(name.clone(), Quantity(supply.healthy.to_string()));
     }
+}
+
+/// The resources that are reported with a capacity, and whose amounts or condition the Node lacks.
+pub(crate) fn missing(report: &Report, object: &Node) -> BTreeSet<String> {
+    let has = |name: &str| {
+        let mut lists = object.status.iter().flat_map(|it| [&it.capacity, &it.allocatable]);
+        node::device_resources(object).any(|one| one == name)
+            && lists.all(|list| list.as_ref().is_some_and(|list| list.contains_key(name)))
+    };
+    let lacking = report.iter().filter(|(name, supply)| supply.capacity.is_some() && !has(name));
+    lacking.map(|(name, _)| name.clone()).collect()
 }
