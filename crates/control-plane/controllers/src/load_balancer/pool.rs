@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_objects::load_balancer::{AddressCommand, SPECIAL_NETWORKS};
+use quorate_objects::names::dns1123_label;
 use quorate_objects::net::Ipv4Net;
 
 /// Namespace and name of the pool's ConfigMap.
@@ -64,11 +65,14 @@ fn command(config: &ConfigMap) -> Result<Option<AddressCommand>, String> {
     match (value(COMMAND), value(CLUSTER)) {
         (None, None) => Ok(None),
         (Some(name), Some(id)) => AddressCommand::new(name, id).map(Some).ok_or_else(|| {
+            let (key, text, rule) = if dns1123_label(name).is_err() {
+                (COMMAND, name, "name a file in /etc/quorate/address-commands")
+            } else {
+                (CLUSTER, id, "be the ID that `quorate status` prints")
+            };
             format!(
-                "data.{COMMAND} {} must name a file in /etc/quorate/address-commands, and \
-                 data.{CLUSTER} {} this cluster; use only lowercase letters, digits and dashes",
-                quoted(name),
-                quoted(id)
+                "data.{key} {} must {rule}; use only lowercase letters, digits and dashes",
+                quoted(text)
             )
         }),
         _ => Err(format!(

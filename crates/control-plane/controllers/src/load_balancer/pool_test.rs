@@ -59,6 +59,10 @@ fn a_command_is_a_plain_name_for_one_cluster() {
     for name in ["", "..", "../sh", "/bin/sh", "-x", "a b", "a;b", "$(a)"] {
         assert!(with(name).unwrap_err().contains("must name a file"), "{name}");
     }
+    let data = json!({"addresses": "192.0.2.9", "command": "router", "clusterID": "YOUR-ID"});
+    let error = parse(data).unwrap_err();
+    assert!(error.contains(CLUSTER) && !error.contains(COMMAND), "{error}");
+    assert!(!with("..").unwrap_err().contains(CLUSTER));
     for key in [COMMAND, CLUSTER] {
         let error = parse(json!({"addresses": "192.0.2.9", key: "a"})).unwrap_err();
         assert!(error.contains("set both"), "{error}");
