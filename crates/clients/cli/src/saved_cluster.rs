@@ -52,6 +52,13 @@ impl SavedCluster {
                 file.path.display()
             )));
         }
+        if let Some(url) = file.urls().iter().find(|url| url.parse::<hyper::Uri>().is_err()) {
+            return Err(CliError::local(format!(
+                "{}: {url:?} is not a valid URL; expected https://HOST:PORT, with an IPv6 address in \
+                 brackets",
+                file.path.display()
+            )));
+        }
         let encryption_keys = read_if_present(&file.folder.join(PKI).join(KEY_FILE))?;
         Ok(Self { tls: file.tls()?, encryption_keys, file })
     }

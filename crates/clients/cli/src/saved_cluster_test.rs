@@ -63,6 +63,18 @@ fn refused_update_changes_nothing() {
 }
 
 #[test]
+fn an_ipv6_address_needs_brackets() {
+    let (_home, _, directory) = with_prod();
+    let read = |url: &str| {
+        let file = json!({"masters": [{"name": "m1", "url": url}]});
+        fs::write(directory.join("cluster.json"), file.to_string()).unwrap();
+        SavedCluster::read(&directory)
+    };
+    assert!(read("https://[2001:db8::11]:7001").is_ok());
+    assert!(read("https://2001:db8::11:7001").is_err());
+}
+
+#[test]
 fn only_its_own_cluster_repairs_a_damaged_context() {
     let (_home, contexts, directory) = with_prod();
     let own = SavedCluster::read(&directory).unwrap();

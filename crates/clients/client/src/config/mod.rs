@@ -177,7 +177,8 @@ fn service_url(env: Environment<'_>) -> Option<String> {
 /// Checks a server's URL, and returns it without a trailing slash. The error does not repeat it,
 /// because it may contain a password.
 fn server_url(text: &str) -> Result<String, &'static str> {
-    const EXPECTED: &str = "not a valid URL; expected https://HOST[:PORT]";
+    const EXPECTED: &str =
+        "not a valid URL; expected https://HOST[:PORT], with an IPv6 address in brackets";
     let uri: Uri = text.parse().map_err(|_| EXPECTED)?;
     let (Some(scheme @ ("http" | "https")), Some(authority)) = (uri.scheme_str(), uri.authority())
     else {

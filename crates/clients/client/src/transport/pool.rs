@@ -221,7 +221,9 @@ fn endpoint(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Endpoint, Client
         ClientError::bad_request(format!("{url:?} is not a valid master URL: {problem}"))
     };
     let mut endpoint = Endpoint::from_shared(url.to_owned())
-        .map_err(|e| bad(e.to_string()))?
+        .map_err(|e| {
+            bad(format!("{e}; expected https://HOST:PORT, with an IPv6 address in brackets"))
+        })?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
