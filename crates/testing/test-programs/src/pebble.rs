@@ -2,7 +2,7 @@
 //! challenges on port 80, and resolves only the names that the test has added.
 
 use std::ffi::OsString;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use quorate_testkit::Certificates;
 use quorate_testkit::host::Host;
 use quorate_testkit::process::run;
 use quorate_testkit::wait_for;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
 
@@ -93,9 +93,17 @@ impl Pebble {
 
     /// Makes the CA resolve `name` to `addresses`.
     pub async fn add_host(&self, name: &str, addresses: &[Ipv4Addr]) -> Result<()> {
-        let record = json!({"host": name, "addresses": addresses}).to_string();
-        let url = format!("http://{}:{DNS_MANAGEMENT_PORT}/add-a", self.address);
-        curl(&["-d", record.as_str(), url.as_str()]).await
+        self.add_record("a", json!({"host": name, "addresses": addresses})).await
+    }
+
+    /// Makes the CA resolve `name` to an IPv6 address.
+    pub async fn add_ipv6_host(&self, name: &str, address: Ipv6Addr) -> Result<()> {
+        self.add_record("aaaa", json!({"host": name, "addresses": [address]})).await
+    }
+
+    async fn add_record(&self, kind: &str, record: Value) -> Result<()> {
+        let url = format!("http://{}:{DNS_MANAGEMENT_PORT}/add-{kind}", self.address);
+        curl(&["-d", record.to_string().as_str(), url.as_str()]).await
     }
 
     /// The URL of its directory.

@@ -13,6 +13,7 @@ use quorate_testkit::process::has;
 use serde_json::{Value, json};
 
 use super::ingress::{expect, install, rollout, rule};
+use super::ipv6;
 use crate::support::ClusterExt as _;
 
 pub(super) fn cases() -> Vec<Case> {
@@ -20,6 +21,7 @@ pub(super) fn cases() -> Vec<Case> {
         acme_issues_and_renews_a_certificate,
         acme_backs_off_from_a_wrong_dns_name,
         acme_continues_an_order_after_a_failover,
+        acme_validates_a_name_that_has_only_ipv6,
         acme_follows_a_redirect_to_https,
     ]
 }
@@ -173,6 +175,21 @@ async fn acme_continues_an_order_after_a_failover(cluster: &TestCluster) -> Resu
     served(cluster, &pebble, "failover").await?;
     ensure!(orders > 0 && pebble.orders() == orders, "{}", pebble.log());
     cluster.heal().await
+}
+
+async fn acme_validates_a_name_that_has_only_ipv6(cluster: &TestCluster) -> Result<()> {
+    let pebble = start(cluster, "four", HOUR).await?;
+    ipv6::add_addresses(cluster).await?;
+    ipv6::configure(cluster, json!({"ingress": true})).await?;
+    ipv6::expect(cluster, "'http://[fd00::b1]/'", "404").await?;
+    pebble.add_ipv6_host("six.test", "fd00::b1".parse()?).await?;
+    enable(cluster, &pebble).await?;
+    request(cluster, "six").await?;
+    served(cluster, &pebble, "six").await?;
+    let root = pebble.root_file();
+    let visit = format!("--cacert {root} --resolve 'six.test:443:[fd00::b2]' https://six.test/");
+    ipv6::expect(cluster, &visit, "pod=a").await?;
+    ipv6::configure(cluster, json!({"ingress": false})).await
 }
 
 async fn acme_follows_a_redirect_to_https(cluster: &TestCluster) -> Result<()> {

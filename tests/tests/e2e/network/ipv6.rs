@@ -29,7 +29,7 @@ const SERVER: &str = "mkdir -p /srv/cgi-bin && cd /srv/cgi-bin && \
 const FROM_M1: &str = "from=fd00::a1.";
 
 /// Gives m1 the address fd00::a1, n1 fd00::b1, and so on.
-async fn add_addresses(cluster: &TestCluster) -> Result<()> {
+pub(super) async fn add_addresses(cluster: &TestCluster) -> Result<()> {
     for host in ["m1", "m2", "m3", "n1", "n2"] {
         let id = host.replace('m', "a").replace('n', "b");
         cluster.on_host(host, &format!("ip address replace fd00::{id}/64 dev eth0 nodad")).await?;
@@ -37,7 +37,7 @@ async fn add_addresses(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-async fn configure(cluster: &TestCluster, ipv6: Value) -> Result<()> {
+pub(super) async fn configure(cluster: &TestCluster, ipv6: Value) -> Result<()> {
     let config = json!({
         "apiVersion": "quorate.dev/v1", "kind": "ClusterConfig",
         "metadata": {"name": "cluster"}, "spec": {"ipv6": ipv6},
@@ -49,7 +49,7 @@ async fn configure(cluster: &TestCluster, ipv6: Value) -> Result<()> {
 }
 
 /// Waits until curl, on the machine of m1, prints `part` as its response or its error.
-async fn expect(cluster: &TestCluster, arguments: &str, part: &str) -> Result<()> {
+pub(super) async fn expect(cluster: &TestCluster, arguments: &str, part: &str) -> Result<()> {
     let script = format!("curl -sS -g --noproxy '*' --max-time 3 {arguments} 2>&1 || true");
     let check = async || has(&cluster.on_host("m1", &script).await?, &[part]);
     cluster.wait(&format!("curl {arguments} prints {part}"), check).await

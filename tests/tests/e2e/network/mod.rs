@@ -37,8 +37,9 @@ fn ingress() -> Result<()> {
         Options { masters: 3, nodes: 2, installed: true, ..Options::default() },
         [
             ingress::cases(),
-            https::cases(),
+            // Before the last of the HTTPS cases makes Traefik redirect every request.
             ipv6::cases(),
+            https::cases(),
             cases![pods_leave_a_frozen_master, traefik_follows_a_ca_rotation],
         ],
     )
