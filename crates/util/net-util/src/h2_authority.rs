@@ -229,12 +229,14 @@ impl Block<'_> {
             if !literal {
                 continue;
             }
-            if index == 0 {
-                self.string()?;
-            }
+            // gRPC's C core spells the name out.
+            let is_authority = match index {
+                0 => self.string()? == (false, b":authority".as_slice()),
+                _ => index == AUTHORITY,
+            };
             let from = self.at;
             let (huffman, text) = self.string()?;
-            if index == AUTHORITY && (is_url(huffman, text) || is_path(huffman, text)) {
+            if is_authority && (is_url(huffman, text) || is_path(huffman, text)) {
                 return Some((from, self.at));
             }
         }
@@ -282,11 +284,12 @@ fn is_url(huffman: bool, text: &[u8]) -> bool {
 }
 
 /// Whether the value starts with `/`, or with the `%` of an escaped one. Each has a Huffman code of
-/// six bits.
+/// six bits. gRPC's C core omits the first slash, and uses no Huffman coding.
 fn is_path(huffman: bool, text: &[u8]) -> bool {
-    text.first().is_some_and(|first| {
-        if huffman { matches!(first >> 2, 0x18 | 0x15) } else { matches!(first, b'/' | b'%') }
-    })
+    if huffman {
+        return text.first().is_some_and(|first| matches!(first >> 2, 0x18 | 0x15));
+    }
+    text.starts_with(b"/") || text.windows(3).any(|part| part == b"%2F")
 }
 
 #[cfg(test)]

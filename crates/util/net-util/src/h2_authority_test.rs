@@ -58,6 +58,15 @@ async fn rewrites_invalid_authority_in_every_request() {
 }
 
 #[tokio::test]
+async fn rewrites_the_path_that_a_python_client_sends() {
+    let request = |authority: &[u8]| {
+        let block = [b"@\x05:path\x04/a/b@\n:authority", authority, b"\x83\x86"].concat();
+        connection(&[frame(1, 4, &block)])
+    };
+    assert_eq!(read(&request(b"\x0cvar%2Fk.sock"), 7).await, request(REPLACEMENT));
+}
+
+#[tokio::test]
 async fn other_traffic_passes_through_unchanged() {
     let proper = connection(&[
         frame(1, 4, &headers(b"127.0.0.1:7001")),
