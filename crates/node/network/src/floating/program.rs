@@ -32,6 +32,8 @@ pub(super) enum ProgramError {
         "{path} is refused: root must own it, nobody else may write it, and it must not be a link"
     )]
     Untrusted { path: PathBuf },
+    #[error("{path} is empty: install the pool's command again")]
+    Empty { path: PathBuf },
     #[error("cannot start its command with `timeout`: {0}")]
     Start(#[from] io::Error),
     #[error("its command timed out: {output}")]
@@ -64,6 +66,10 @@ impl Programs {
             let found = fs::symlink_metadata(path).map_err(missing)?;
             if found.is_symlink() || found.uid() != self.owner || found.mode() & 0o022 != 0 {
                 return Err(ProgramError::Untrusted { path: path.to_owned() });
+            }
+            // A power cut can leave such a file, and running it would succeed.
+            if found.is_file() && found.len() == 0 {
+                return Err(ProgramError::Empty { path: path.to_owned() });
             }
         }
         Ok(program)

@@ -61,6 +61,13 @@ async fn refuses_what_others_can_write() {
 }
 
 #[tokio::test]
+async fn an_empty_file_is_no_success() {
+    let (_dir, programs) = install("true");
+    fs::write(programs.find(&command()).unwrap(), "").unwrap();
+    assert!(error(&programs).await.contains("is empty"));
+}
+
+#[tokio::test]
 async fn reports_the_end_of_the_output_as_plain_text() {
     let script = r"seq 100000; printf '\033[1;31mdenied\033[0m;\r\n\377token\a' >&2; exit 3";
     let (_dir, programs) = install(script);
