@@ -95,7 +95,7 @@ async fn settled_term(target: &Target) -> Result<u64> {
 async fn churn(client: Client, number: u32, counts: Arc<Counts>) {
     let name = |serial: u64| format!("soak-{number}-{serial}");
     let delete = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
-    for serial in 0_u64.. {
+    for serial in 0..=u64::MAX {
         let pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",

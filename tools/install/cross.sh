@@ -1,12 +1,19 @@
 #!/usr/bin/env bash
-# Runs cargo with the pinned toolchain of releases, in $CARGO_TARGET_DIR/cross. It builds on amd64 Linux
-# for amd64 and arm64, each for Linux with glibc 2.28 and for macOS 11.
+# Runs cargo with the pinned compilers and linker of releases, in $CARGO_TARGET_DIR/cross. It builds on amd64 Linux
+# for amd64 and arm64, each for Linux with glibc 2.28 and for macOS 11. rustup adds Rust's library for the target.
 #
 #   tools/install/cross.sh build --package quorate-workstation --target aarch64-apple-darwin
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 
 [ "$(uname -sm)" = "Linux x86_64" ] || { echo "cross.sh: the toolchain runs on amd64 Linux only" >&2; exit 1; }
+previous=
+for argument; do
+    if [[ $previous = --target && ! -d $(rustc --print target-libdir --target "$argument") ]]; then
+        rustup target add "$argument" || { echo "cross.sh: Rust's library for $argument is missing, and rustup could not add it" >&2; exit 1; }
+    fi
+    previous=$argument
+done
 prefix=$("$here/get.sh" --prefix cross-toolchain)
 zig=$("$here/get.sh" --prefix zig)
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$HOME/.cache/quorate-target}/cross")
@@ -84,7 +91,7 @@ done
 export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE=16
 # As in RocksDB's own Makefile. It checks for these checksum instructions at run time.
 export CXXFLAGS_aarch64_unknown_linux_gnu=-march=armv8-a+crc+crypto
-export CARGO_TARGET_DIR RUSTC=$prefix/bin/rustc AR=$prefix/bin/llvm-ar NM=$prefix/bin/llvm-nm
-# Those of development builds would link this machine's RocksDB, or run another Rust's Clippy.
+export CARGO_TARGET_DIR AR=$prefix/bin/llvm-ar NM=$prefix/bin/llvm-nm
+# Those of development builds would link this machine's RocksDB, or run Clippy.
 unset ROCKSDB_LIB_DIR RUSTC_WRAPPER RUSTC_WORKSPACE_WRAPPER
-exec "$prefix/bin/cargo" "$@"
+exec cargo "$@"

@@ -10,7 +10,7 @@ use std::{fmt, io};
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 pub use files::{FileClass, OlderFiles};

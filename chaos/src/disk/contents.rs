@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 use crate::plan::Torn;
 

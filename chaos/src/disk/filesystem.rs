@@ -5,12 +5,12 @@ use std::ffi::OsStr;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 use nix::errno::Errno;
 use parking_lot::MutexGuard;
@@ -84,7 +84,7 @@ impl FuseDisk {
     /// Takes `bytes` of the room that is left.
     fn reserve_space(&self, bytes: u64) -> Result<()> {
         let room = &self.0.room;
-        let taken = room.fetch_update(Relaxed, Relaxed, |left| match left {
+        let taken = room.try_update(Relaxed, Relaxed, |left| match left {
             u64::MAX => Some(left),
             _ => left.checked_sub(bytes),
         });
@@ -115,10 +115,6 @@ impl FuseDisk {
     }
 }
 
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or(0o600)
-}
-
 impl Filesystem for FuseDisk {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         self.entry(reply, |tree| tree.lookup(parent.0, name));
@@ -135,24 +131,15 @@ impl Filesystem for FuseDisk {
         &self,
         _: &Request,
         number: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        SetAttr { mode, size, .. }: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let mut tree = self.tree();
         let sized = size.map_or(Ok(()), |size| tree.set_size(number.0, size));
-        let changed = sized
-            .and_then(|()| mode.map_or(Ok(()), |mode| tree.set_mode(number.0, permissions(mode))));
+        let changed =
+            sized.and_then(|()| mode.map_or(Ok(()), |mode| tree.set_mode(number.0, mode.bits())));
         match changed.and_then(|()| attributes(&tree, number.0)) {
             Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(errno) => reply.error(code(errno)),
@@ -164,11 +151,13 @@ impl Filesystem for FuseDisk {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        self.entry(reply, |tree| tree.make_directory(parent.0, name, permissions(mode)));
+        self.entry(reply, |tree| tree.make_directory(parent.0, name, mode.bits()));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -187,6 +176,7 @@ impl Filesystem for FuseDisk {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if !flags.is_empty() {
@@ -199,7 +189,7 @@ impl Filesystem for FuseDisk {
         self.entry(reply, |tree| tree.link(number.0, parent.0, name).map(|()| number.0));
     }
 
-    fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.tree().open(number.0) {
             // What the kernel has cached of a file is forgotten when it is opened.
             Ok(()) => reply.opened(FileHandle(number.0), FopenFlags::empty()),
@@ -212,13 +202,16 @@ impl Filesystem for FuseDisk {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut tree = self.tree();
-        let created = tree.create(parent.0, name, permissions(mode)).and_then(|number| {
+        let created = tree.create(parent.0, name, mode.bits()).and_then(|number| {
             tree.open(number)?;
             attributes(&tree, number)
         });

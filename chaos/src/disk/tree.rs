@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use nix::errno::Errno;
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 use super::contents::Contents;
 use crate::plan::Torn;

@@ -1,7 +1,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::RegisterOutput::{Deleted, Mismatch, Missing, Written};
 use super::*;

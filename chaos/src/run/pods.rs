@@ -11,7 +11,7 @@ use quorate_client::{Client, DeleteOptions, ListOptions, PatchOptions, PatchType
 use quorate_objects::{Typed, pod, quantity};
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::load::Load;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::observer;

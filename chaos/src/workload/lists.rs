@@ -1,7 +1,7 @@
 //! Append workload: a ConfigMap holds a growing list, and each append is a compare-and-set of the
 //! whole object.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{NAMESPACE, Reply, Span, Worker, config_map, config_map_kind};
 use crate::linearizability::{ListInput, ListOutput};

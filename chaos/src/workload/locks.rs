@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use quorate_proto::etcd::etcdserverpb as pb;
-use rand::Rng;
+use rand::RngExt as _;
 use tokio::time::sleep;
 
 use super::Worker;

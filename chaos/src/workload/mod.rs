@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use quorate_client::{Client, ClientError, Code, DeleteOptions, ListOptions, Object, WriteOptions};
 use quorate_objects::{Kind, Typed};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! Register workload on ConfigMaps: read, create, update, compare-and-set and delete.
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{NAMESPACE, Reply, Span, Worker, config_map, config_map_kind, value_of};
 use crate::linearizability::{RegisterInput, RegisterOutput, Versioned};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate_client::ListOptions;
-use rand::Rng;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
 use super::{LABEL, NAMESPACE, Reply, Span, Worker, config_map, config_map_kind, value_of};

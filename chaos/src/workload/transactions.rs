@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use quorate_proto::etcd::etcdserverpb as pb;
-use rand::Rng;
+use rand::RngExt as _;
 
 use super::{Reply, TRANSACTIONS, Worker};
 use crate::etcd::{CallOutcome, Etcd, end_of, text};

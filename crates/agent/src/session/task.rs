@@ -10,7 +10,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
 use quorate_proto::v1::master_message::Message as FromMaster;
 use quorate_proto::v1::nodes_client::NodesClient;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;

@@ -16,7 +16,6 @@ use quorate_pki::{CertificateAuthority, Profile, Tls};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -82,7 +81,7 @@ impl ExtensionServer {
 
 fn acceptor(tls: &Tls, client_ca: Option<&str>) -> TlsAcceptor {
     let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(quorate_net_util::crypto_provider());
     let verifier = match client_ca {
         Some(pem) => {
             let mut roots = RootCertStore::empty();

@@ -13,7 +13,6 @@ use quorate_oidc::https_url;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
@@ -79,7 +78,7 @@ fn connector(ca: Option<&str>) -> Result<TlsConnector, Failure> {
     if roots.is_empty() {
         return Err("found no CA certificates; name a PEM file with --issuer-ca".into());
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(quorate_net_util::crypto_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();

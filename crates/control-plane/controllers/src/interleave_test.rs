@@ -17,7 +17,7 @@ use quorate_objects::{Selector, kinds, pod};
 use quorate_registry::{DeleteOptions, EventKind, ObjectEvent, ObjectWatcher, Propagation, Write};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::fake::{self, Cluster};

@@ -102,7 +102,7 @@ impl LeaderMonitor {
         for _ in 1..LOST_TICKS {
             sleep(TICK).await;
         }
-        for ticks in LOST_TICKS.. {
+        for ticks in LOST_TICKS..=u64::MAX {
             // A leader that was just elected has the rest of the tick to reach this master too.
             let (is_bypassed, ()) = tokio::join!(store.has_leader_elsewhere(), sleep(TICK));
             let contact = if is_bypassed { LeaderContact::Bypassed } else { LeaderContact::Lost };

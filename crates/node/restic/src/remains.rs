@@ -87,7 +87,7 @@ impl Remains {
             builder = builder.with_endpoint(format!("{scheme}://{host}"));
         }
         // reqwest needs a process-wide provider. The error says that one is installed already.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let _ = quorate_net_util::crypto_provider().install_default();
         Some(Self::Bucket(builder.build().ok()?, prefix.to_owned()))
     }
 

@@ -43,7 +43,7 @@ impl Extent {
     /// `None` if the file is missing or neither copy is intact.
     pub(super) fn read(directory: &Path) -> io::Result<Option<Self>> {
         let bytes = files::read(&extent_path(directory))?.unwrap_or_default();
-        Ok(bytes.chunks_exact(SECTOR).filter_map(Self::decode).max_by_key(|copy| copy.sequence))
+        Ok(bytes.as_chunks().0.iter().filter_map(Self::decode).max_by_key(|copy| copy.sequence))
     }
 
     /// Replaces the file atomically.
@@ -51,7 +51,7 @@ impl Extent {
         replace_file(&extent_path(directory), &self.encode(), PRIVATE_FILE)
     }
 
-    fn decode(sector: &[u8]) -> Option<Self> {
+    fn decode(sector: &[u8; SECTOR]) -> Option<Self> {
         let (checksum, rest) = sector.split_first_chunk()?;
         if u32::from_le_bytes(*checksum) != crc32c::crc32c(rest) {
             return None;

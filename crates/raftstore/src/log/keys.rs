@@ -10,7 +10,7 @@ pub(super) const DOUBT: &[u8] = b"mdoubt";
 pub(super) const TRUNCATIONS: &[u8] = b"mtruncations";
 
 /// Sorts after all entry keys and before all metadata keys.
-pub(super) const AFTER_ENTRIES: [u8; 1] = [b'f'];
+pub(super) const AFTER_ENTRIES: [u8; 1] = *b"f";
 
 pub(super) fn entry(index: u64) -> [u8; 9] {
     let mut key = [b'e'; 9];

@@ -2,7 +2,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::type_config::TypeConfigExt as _;
 
 use super::*;
 use crate::raft::types::{Payload, Proposal, log_id};

@@ -118,7 +118,7 @@ fn read(
     }
     let digest = snapshot.snapshot.send(|data| {
         let bytes = data.len() as u64;
-        let data = lz4_flex::compress_prepend_size(&data);
+        let data = lz4_flex::block::compress_prepend_size(&data);
         progress.send_modify(|progress| {
             progress.bytes += bytes;
             progress.wire_bytes += data.len() as u64;
@@ -188,7 +188,7 @@ fn decompress(chunk: &[u8]) -> Result<Bytes, Status> {
     if size > MAX_CHUNK_BYTES {
         return Err(damaged());
     }
-    lz4_flex::decompress(block, size).map(Bytes::from).map_err(|_| damaged())
+    lz4_flex::block::decompress(block, size).map(Bytes::from).map_err(|_| damaged())
 }
 
 #[cfg(test)]

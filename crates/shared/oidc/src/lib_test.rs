@@ -1,6 +1,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use ring::hmac;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
@@ -92,10 +92,11 @@ fn wrong_signatures_are_refused() {
     let keys = key_set(&[public_key()]).unwrap();
     let refusal = |token: &str| verify(&jwt(), &keys, token, NOW).err();
     let signed = |seed, alg: &str, kid| sign(seed, json!({"alg": alg, "kid": kid}), json!({}));
-    let header = Header { kid: Some("a".into()), ..Header::new(Algorithm::HS256) };
-    let secret = EncodingKey::from_secret(pair(1).public_key().as_ref());
-    let symmetric = jsonwebtoken::encode(&header, &claims(json!({})), &secret).unwrap();
-    let unsigned = |alg| format!("{}.", signed(1, alg, Some("a")).rsplit_once('.').unwrap().0);
+    let message = |alg| signed(1, alg, Some("a")).rsplit_once('.').unwrap().0.to_owned();
+    let unsigned = |alg| format!("{}.", message(alg));
+    let secret = hmac::Key::new(hmac::HMAC_SHA256, pair(1).public_key().as_ref());
+    let tag = hmac::sign(&secret, message("HS256").as_bytes());
+    let symmetric = unsigned("HS256") + &URL_SAFE_NO_PAD.encode(tag);
     let (other_key, other_algorithm) =
         (signed(2, "EdDSA", Some("a")), signed(1, "RS256", Some("a")));
     for token in [symmetric, unsigned("none"), unsigned("EdDSA"), other_key, other_algorithm] {

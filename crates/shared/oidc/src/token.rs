@@ -101,6 +101,7 @@ pub fn verify(jwt: &Jwt, keys: &[Key], token: &str, now: i64) -> Result<Identity
 
 /// Keys come from the issuer alone: a key or a URL in the token's header is not looked at.
 fn signed_claims(keys: &[Key], token: &str) -> Result<Value, Refusal> {
+    crate::install_crypto();
     let header = jsonwebtoken::decode_header(token).map_err(|_| Refusal::Signature)?;
     // The library would read the system's clock, and accept a token without an audience.
     let mut validation = Validation::new(header.alg);

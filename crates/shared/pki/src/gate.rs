@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
@@ -216,7 +215,7 @@ impl Gate {
 
 impl Configuration {
     fn new(source: Arc<Tls>, identity: Option<&Tls>) -> io::Result<Self> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(quorate_net_util::crypto_provider());
         let verifier = |roots: RootCertStore| {
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
                 .allow_unauthenticated()

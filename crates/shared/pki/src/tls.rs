@@ -10,7 +10,6 @@ use quorate_fs_util::{Access, DirectoryLock};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -138,10 +137,11 @@ impl Tls {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| invalid(host, &error))?;
         let roots: RootCertStore =
             trust_anchors(&self.ca)?.into_iter().flat_map(|(_, store)| store.roots).collect();
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots);
+        let builder =
+            ClientConfig::builder_with_provider(Arc::new(quorate_net_util::crypto_provider()))
+                .with_safe_default_protocol_versions()
+                .map_err(io::Error::other)?
+                .with_root_certificates(roots);
         let mut config = if self.cert.is_empty() {
             builder.with_no_client_auth()
         } else {
@@ -208,7 +208,7 @@ pub(crate) fn certified_key(certificate: &str, key: &str) -> io::Result<Certifie
     // The parser's message may quote a line of the key.
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
         .map_err(|_| invalid("the key", &"not a private key in PEM format"))?;
-    CertifiedKey::from_der(chain, key, &default_provider())
+    CertifiedKey::from_der(chain, key, &quorate_net_util::crypto_provider())
         .map_err(|error| invalid("the certificate and its key", &error))
 }
 

@@ -110,7 +110,7 @@ fn what_is_no_spdy_is_refused() {
 
 #[test]
 fn damaged_frames_are_errors_at_most() {
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     let headers = [("streamtype", "data"), ("port", "8080")];
     for seed in 0..3_000 {
         let mut random = rand::rngs::StdRng::seed_from_u64(seed);

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, Parser};
-use mad_turmoil_rand::SeedableRng as _;
+use rand::SeedableRng as _;
 
 use plan::Plan;
 use scratch::Scratch;
@@ -131,7 +131,7 @@ fn run_seed(args: RunArgs) -> Result<bool> {
     if let Some(path) = &trace {
         world::trace::copy_to(std::fs::File::create(path).with_context(|| trace_flag(path))?);
     }
-    mad_turmoil::rand::set_rng(mad_turmoil_rand::rngs::StdRng::seed_from_u64(seed));
+    mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     // Paths occur in messages, so they must be the same in each run.
     std::env::set_current_dir(scratch.path())?;

@@ -18,3 +18,10 @@ pub use probe::ProbeResult;
 pub use retry::never_sent;
 pub use retry_after::retry_after;
 pub use severable::Severable;
+
+/// The cryptography of all TLS connections.
+#[must_use]
+#[expect(deprecated, reason = "ring has no post-quantum key exchange; deny.toml says why it stays")]
+pub fn crypto_provider() -> tokio_rustls::rustls::crypto::CryptoProvider {
+    tokio_rustls::rustls::crypto::ring::default_provider()
+}

@@ -121,7 +121,7 @@ async fn run_flood(config: Config, flood: Arc<Flood>) -> Result<()> {
         let (api, flood) = (connect(config.clone())?, Arc::clone(&flood));
         connections.spawn(async move {
             let mut is_new = true;
-            for number in first.. {
+            for number in first..=usize::MAX {
                 let counter = match request(&api, number).await {
                     Ok(()) => &flood.served,
                     Err(kube::Error::Api(status)) if status.code == 429 => &flood.refused,

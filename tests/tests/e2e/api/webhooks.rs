@@ -21,7 +21,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
 const POD_PORT: u16 = 8443;
@@ -91,7 +90,7 @@ fn certificate() -> Result<(TlsAcceptor, ByteString)> {
     let names = ["127.0.0.1".to_owned(), "hook.default.svc".to_owned()];
     let own = rcgen::generate_simple_self_signed(names)?;
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(quorate_net_util::crypto_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![own.cert.der().clone()], key.into())?;

@@ -19,7 +19,7 @@ use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::net::in_namespace;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};

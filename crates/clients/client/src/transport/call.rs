@@ -9,7 +9,7 @@ use quorate_net_util::Backoff;
 use quorate_net_util::never_sent;
 use quorate_pki::Tls;
 use quorate_proto::failover::{IDEMPOTENCY_KEY, RETRY};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Response, Status};

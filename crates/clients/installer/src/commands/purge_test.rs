@@ -40,7 +40,7 @@ async fn a_node_is_free_for_another_cluster() {
     let refused = purge(dir, &asked).await.unwrap_err().to_string();
     assert!(refused.contains("stop it first") && asked.lock().unwrap().is_empty(), "{refused}");
     drop(agent);
-    purge(dir, &asked).await.unwrap();
+    assert_eq!(purge(dir, &asked).await.unwrap(), ExitCode::SUCCESS);
     assert_eq!(*asked.lock().unwrap(), [("unix:///d".to_owned(), "old".to_owned(), false)]);
     assert_eq!(fs::read_dir(dir).unwrap().count(), 0);
 }

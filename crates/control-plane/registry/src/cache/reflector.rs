@@ -193,7 +193,7 @@ async fn read_changes(
                 Ok(Object::decode(key.kind, &plain, kv.mod_revision).ok().map(Arc::new))
             };
             let old = at(event.prev_kv.as_ref())?;
-            let new = at(Some(&event.kv).filter(|_| event.kind == EventType::Put))?;
+            let new = at((event.kind == EventType::Put).then_some(&event.kv))?;
             bytes += retained_bytes(old.as_deref());
             if bytes > MAX_BYTES {
                 return Ok(None);

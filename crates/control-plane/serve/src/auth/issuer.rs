@@ -35,6 +35,7 @@ pub(super) struct PublicKey {
 impl PublicKey {
     /// Derives it from a PKCS #8 signing key.
     pub fn of(der: &[u8]) -> Result<Self, TokenError> {
+        quorate_oidc::install_crypto();
         let pair =
             EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &SystemRandom::new())
                 .map_err(|error| TokenError::Key(error.to_string()))?;

@@ -10,8 +10,6 @@ use quick_cache::unsync::Cache;
 const CAPACITY_BYTES: u64 = 4 << 20;
 /// Per-entry overhead, in addition to the key and the record.
 const ENTRY_BYTES: u64 = 96;
-/// Initial estimate of an entry's size.
-const TYPICAL_ENTRY_BYTES: u64 = 512;
 
 /// A key's current record, or `None` if the key does not exist.
 type Record = Option<Bytes>;
@@ -30,8 +28,7 @@ pub(super) struct RecordCache(Mutex<Cache<Bytes, Record, Size>>);
 
 impl Default for RecordCache {
     fn default() -> Self {
-        let items = usize::try_from(CAPACITY_BYTES / TYPICAL_ENTRY_BYTES).unwrap_or(1);
-        Self(Mutex::new(Cache::with_weighter(items, CAPACITY_BYTES, Size)))
+        Self(Mutex::new(Cache::with_weighter(CAPACITY_BYTES, Size)))
     }
 }
 

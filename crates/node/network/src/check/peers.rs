@@ -52,7 +52,7 @@ impl Peers {
         failing.truncate(SAMPLE);
         self.missed = failing.into_iter().collect();
         let others = targets.keys().filter(|address| !self.missed.contains_key(address));
-        let mut asked = others.copied().choose_multiple(&mut rand::rng(), SAMPLE);
+        let mut asked = others.copied().sample(&mut rand::rng(), SAMPLE);
         asked.extend(self.missed.keys());
         for address in &asked {
             let Missed { small, full_size } = self.missed.entry(*address).or_default();

@@ -100,7 +100,7 @@ async fn answers_every_record_type() {
     let reverse = ask(&resolver, "5.0.1.10.in-addr.arpa.", RecordType::PTR).await;
     assert_eq!(reverse.answers[0].data, RData::PTR(PTR(Name::from_ascii(WEB).unwrap())));
     let version = ask(&resolver, "dns-version.cluster.local.", RecordType::TXT).await;
-    assert_eq!(version.answers[0].data, RData::TXT(TXT::new(vec!["1.1.0".into()])));
+    assert_eq!(version.answers[0].data, RData::TXT(TXT::try_from("1.1.0".to_owned()).unwrap()));
     assert_eq!(ask(&resolver, "cluster.local.", RecordType::SOA).await.answers.len(), 1);
     assert_eq!(answer(&resolver, b"nonsense", Transport::Udp).await, None);
     assert_eq!(answer(&resolver, &found.to_vec().unwrap(), Transport::Udp).await, None);

@@ -173,7 +173,7 @@ fn record_data(found: Answer, kind: RecordType, additionals: &mut Vec<Record>) -
             data
         }
         Answer::Text(text) if wants(RecordType::TXT) => {
-            vec![RData::TXT(TXT::new(vec![text.to_owned()]))]
+            TXT::try_from(text.to_owned()).map(RData::TXT).into_iter().collect()
         }
         Answer::Apex if wants(RecordType::SOA) => soa().into_iter().collect(),
         Answer::Alias(alias) => {

@@ -80,8 +80,10 @@ impl Engine {
         }
         let (status, body) = self.decide(request, &head);
         let length = body.len();
+        // Docker 20.10 gives logs this type, whether or not they are framed.
+        let kind = if request.contains("/logs") { "vnd.docker.raw-stream" } else { "json" };
         let answer = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\
+            "HTTP/1.1 {status}\r\nContent-Type: application/{kind}\r\nContent-Length: {length}\r\n\
              Connection: close\r\n\r\n{body}"
         );
         stream.write_all(answer.as_bytes()).await.unwrap();
@@ -120,6 +122,8 @@ impl Engine {
             ("200 OK", self.network(request))
         } else if request.contains("/containers/json") {
             ("200 OK", r#"[{"Id": "made", "ImageID": "sha256:1", "State": "running"}]"#)
+        } else if request.contains("/containers/made/logs") {
+            ("200 OK", "\x01\0\0\0\0\0\0\x03hi\n")
         } else if request.contains("/containers/made/json") {
             self.inspections.fetch_add(1, Ordering::Relaxed);
             ("200 OK", INSPECTED)
@@ -275,6 +279,13 @@ async fn credentials_are_sent_in_url_safe_base64() {
     let head = pulls.recv().await.unwrap().to_lowercase();
     let value = head.lines().find_map(|line| line.strip_prefix("x-registry-auth:")).unwrap();
     assert!(value.contains('-') && value.contains('_') && !value.contains(['+', '/']), "{value}");
+}
+
+#[tokio::test]
+async fn logs_of_the_oldest_docker_lose_their_frames() {
+    let (engine, _pulls) = Engine::start("").await;
+    let mut lines = engine.connect().await.adapter.logs("made", &LogQuery::default());
+    assert_eq!(lines.next().await.unwrap().unwrap(), "hi\n");
 }
 
 #[tokio::test]

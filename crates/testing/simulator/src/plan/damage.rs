@@ -1,7 +1,7 @@
 //! The disk damages of a plan. They follow each other, beside the plan's steps.
 
 use quorate_chaos::damage::FileClass;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::pick;

@@ -2,7 +2,7 @@
 
 use quorate_chaos::damage::FileClass;
 use quorate_chaos::health::Effect;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::{Kind, Peers, pick};

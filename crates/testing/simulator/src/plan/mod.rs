@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Result, bail};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::world::{Direction, DiskFault, LinkFault, Physics, Stop, Threads};
 pub use damage::{DamageFault, Situation};

@@ -1,7 +1,7 @@
 //! The plans with zones, standbys and leader priorities.
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{
     Action, DamageFault, Fault, Kind, MIXED_DAMAGES, Peers, Plan, Step, StoreSettings, Victim,

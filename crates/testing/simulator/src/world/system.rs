@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_host::{Io, Simulator};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::runtime::Handle;
 use turmoil_net::shim::tokio::net::TcpStream;
 

@@ -8,7 +8,7 @@ use quorate_objects::{kinds, pod, time};
 use quorate_registry::WriteOptions;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::forecast_test::{anti_affinity, forecast, is_usable, resize_node};

@@ -63,7 +63,8 @@ impl Adapter {
     }
 
     pub async fn start(&self, id: &str) -> Result<(), RuntimeError> {
-        self.call(SLOW_CALL_TIMEOUT, "start container", self.docker.start_container(id, None)).await
+        let start = self.docker.start_container(id, None);
+        self.call(SLOW_CALL_TIMEOUT, "start container", start).await.map(drop)
     }
 
     /// Stops a container. Succeeds if it is already stopped or does not exist.

@@ -82,7 +82,12 @@ impl Adapter {
         let what = "inspect image";
         check_reference(reference)?;
         let name = stored_name(reference);
-        let response = timeout(CALL_TIMEOUT, self.docker.inspect_image(&name)).await;
+        let response = timeout(
+            CALL_TIMEOUT,
+            self.docker
+                .inspect_image(&name, None::<bollard::query_parameters::InspectImageOptions>),
+        )
+        .await;
         match response.map_err(|_| RuntimeError::Timeout(what))? {
             Ok(image) => Ok(Some(image)),
             Err(Error::DockerResponseServerError { status_code: 400, message }) => {

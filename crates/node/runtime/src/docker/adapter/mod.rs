@@ -13,9 +13,8 @@ use std::time::Duration;
 
 use bollard::errors::Error;
 use bollard::models::{SystemInfo, SystemVersion};
-use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
+use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker};
 use hyper::Uri;
-use hyper::header::HeaderValue;
 use parking_lot::Mutex;
 
 pub use self::networks::Subnet;
@@ -58,18 +57,19 @@ impl Adapter {
     /// # Errors
     /// If the engine is unreachable or its version is not supported.
     pub async fn connect(host: &str) -> Result<Self, RuntimeError> {
+        // Told a later version, bollard would take the framed logs of Docker 20.10 for a terminal's.
+        let oldest = ClientVersion { major_version: OLDEST_API.0, minor_version: OLDEST_API.1 };
         let docker = if host.starts_with("tcp://") || host.starts_with("http://") {
-            Docker::connect_with_http(host, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
+            Docker::connect_with_http(host, CLIENT_TIMEOUT_SECONDS, &oldest)
         } else {
             let path = host.strip_prefix("unix://").unwrap_or(host);
-            Docker::connect_with_unix(path, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
+            Docker::connect_with_unix(path, CLIENT_TIMEOUT_SECONDS, &oldest)
         };
         let docker = docker.map_err(|e| explain(host, "connect", e))?;
         let api = Arc::new(Mutex::new(OLDEST_API));
         let current = Arc::clone(&api);
-        let docker = docker.with_request_modifier(move |request| {
-            with_url_safe_auth(with_version(request, *current.lock()))
-        });
+        let docker =
+            docker.with_request_modifier(move |request| with_version(request, *current.lock()));
         let adapter = Self { docker, host: host.to_owned(), api };
         adapter.negotiate().await?;
         Ok(adapter)
@@ -141,35 +141,21 @@ fn common_api(engine: &SystemVersion) -> Result<ApiVersion, VersionError> {
     Ok(newest.min(NEWEST_API))
 }
 
-/// Adds the version prefix to a request's path, which bollard drops when it builds the URI.
+/// Replaces the version in a request's path. bollard fixes its own when the client is made.
 fn with_version(mut request: BollardRequest, (major, minor): ApiVersion) -> BollardRequest {
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-    // These endpoints must work before a version has been negotiated.
-    if matches!(path, "/version" | "/_ping") || path.starts_with("/v1.") {
+    let Some((_, path)) = path.strip_prefix("/v1.").and_then(|rest| rest.split_once('/')) else {
         return request;
-    }
+    };
+    let path = match path {
+        // These endpoints must work before a version has been negotiated.
+        "version" | "_ping" => format!("/{path}"),
+        _ => format!("/v{major}.{minor}/{path}"),
+    };
     let mut parts = request.uri().clone().into_parts();
-    parts.path_and_query = format!("/v{major}.{minor}{path}").parse().ok();
+    parts.path_and_query = path.parse().ok();
     if let Ok(uri) = Uri::from_parts(parts) {
         *request.uri_mut() = uri;
-    }
-    request
-}
-
-/// Converts `X-Registry-Auth` from bollard's standard base64 to the URL-safe alphabet. Docker
-/// silently ignores credentials that it cannot decode.
-fn with_url_safe_auth(mut request: BollardRequest) -> BollardRequest {
-    if let Some(value) = request.headers_mut().get_mut("x-registry-auth") {
-        let convert = |byte: &u8| match *byte {
-            b'+' => b'-',
-            b'/' => b'_',
-            other => other,
-        };
-        let bytes: Vec<u8> = value.as_bytes().iter().map(convert).collect();
-        if let Ok(converted) = HeaderValue::from_bytes(&bytes) {
-            *value = converted;
-            value.set_sensitive(true);
-        }
     }
     request
 }

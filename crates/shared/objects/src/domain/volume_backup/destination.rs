@@ -133,7 +133,7 @@ impl Destination {
         Repository {
             root: self.root.clone(),
             name,
-            password: format!("{hash:x}"),
+            password: hex::encode(hash),
             environment: self.environment.clone(),
         }
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::request_op::Request;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Before all keys.
 pub const PREFIX: &str = "same/";
