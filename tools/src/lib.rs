@@ -1,5 +1,6 @@
 //! Utilities shared by the demo and the benchmarks.
 
+pub mod callgrind;
 pub mod comparison;
 pub mod driver;
 pub mod hardware;

@@ -53,3 +53,10 @@ pub fn pids(cluster: &TestCluster) -> Result<Vec<i32>> {
     let pids = cluster.file()?.masters.into_iter().map(|master| master.pid.map(u32::cast_signed));
     pids.collect::<Option<_>>().context("a master has no process id")
 }
+
+/// The leader's position in [`urls`].
+pub async fn leader(cluster: &TestCluster) -> Result<usize> {
+    let leader = cluster.leader().await?;
+    let index = cluster.file()?.masters.iter().position(|master| master.name == leader);
+    index.with_context(|| format!("the leader {leader} is not in the cluster file"))
+}

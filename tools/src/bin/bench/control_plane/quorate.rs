@@ -84,9 +84,7 @@ impl ControlPlane for Quorate {
     }
 
     async fn leader(&self) -> Result<usize> {
-        let leader = self.cluster.leader().await?;
-        let index = self.cluster.file()?.masters.iter().position(|master| master.name == leader);
-        index.with_context(|| format!("the leader {leader} is not in the cluster file"))
+        masters::leader(&self.cluster).await
     }
 
     async fn logs(&self) -> String {

@@ -3,6 +3,7 @@
 //! client, over the etcd v3 API with mTLS. Prints the medians of all rounds and their ratios, and
 //! writes them as JSON and as a chart.
 
+mod callgrind;
 mod chart;
 mod client;
 mod compaction;
@@ -19,7 +20,7 @@ use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quorate_test_programs::pinned;
 use quorate_testkit::process;
 use quorate_tools::driver::{self, VersusOption};
@@ -79,12 +80,19 @@ pub struct Args {
     only: Option<System>,
     #[command(flatten)]
     versus: VersusOption,
+    /// Only count the instructions of Quorate's masters per operation of one client, and write callgrind's profiles here
+    #[arg(long, value_name = "DIR", conflicts_with_all = [
+        "sync_ms", "seconds", "clients", "watchers", "watchers_on_one", "watchers_of_others", "keys",
+    ])]
+    callgrind: Option<PathBuf>,
     /// Directory for bench.json and bench.svg
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
 }
 
 pub async fn run(args: &Args) -> Result<()> {
+    let is_countable = args.callgrind.is_none() || args.only == Some(System::Quorate);
+    ensure!(is_countable, "--callgrind covers only Quorate; add --only quorate");
     let mut programs = BTreeMap::new();
     if args.only != Some(System::Quorate) {
         programs.insert(System::Etcd, pinned::recent_etcd()?);
@@ -112,7 +120,11 @@ async fn run_rounds(
 ) -> Result<()> {
     for (round, kind) in report.schedule(args.rounds.get()) {
         eprintln!("round {round} of {}: {kind}", args.rounds);
-        let outcome = measure(kind, &programs[&kind], args, report).await;
+        let program = &programs[&kind];
+        let outcome = match args.callgrind.as_ref().map(|dir| dir.join(kind.to_string())) {
+            Some(dir) => callgrind::measure(kind, program, &args.loads, &dir, report).await,
+            None => measure(kind, program, args, report).await,
+        };
         outcome.with_context(|| format!("failed to measure {kind}"))?;
     }
     Ok(())

@@ -70,7 +70,7 @@ impl Latencies {
     }
 }
 
-async fn operate(caller: &mut RawClient, workload: Workload, number: u64) -> Result<()> {
+pub async fn operate(caller: &mut RawClient, workload: Workload, number: u64) -> Result<()> {
     match workload {
         Workload::Put => caller.put(&client::put(number)).await,
         Workload::LargePut => caller.put(&client::large_put(number)).await,

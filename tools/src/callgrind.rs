@@ -1,0 +1,94 @@
+//! Instruction counts: three masters under callgrind, which a busy machine changes little.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use quorate_testkit::{TestCluster, process};
+
+use crate::hardware::{Hardware, HardwareOption};
+use crate::masters;
+
+/// Without fair scheduling, a busy thread starves the one that sends Raft's heartbeats.
+const VALGRIND: [&str; 3] = ["--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes"];
+/// The masters are slowed down so much that the default timeouts would cause elections.
+const TIMEOUTS: [&str; 3] =
+    ["--heartbeat-ms=1000", "--election-ms=10000", "--node-grace-seconds=60"];
+
+/// Controls the counting in the masters of one cluster.
+#[derive(Debug)]
+pub struct Counter {
+    pids: Vec<i32>,
+    dumps: PathBuf,
+    /// How many dumps each master has written.
+    dumped: usize,
+}
+
+impl Counter {
+    /// Starts three masters of `binary`, at nearly their usual speed until [`Self::instrument`].
+    pub async fn start(binary: &Path) -> Result<(TestCluster, Self)> {
+        process::run("valgrind", &["--version"], &[], None).await?.ok()?;
+        let cluster = masters::start(binary, &mut Hardware::new(HardwareOption::default())).await?;
+        let (dumps, program) = (cluster.dir().to_owned(), binary.display().to_string());
+        let output = format!("--callgrind-out-file={}/%p", dumps.display());
+        for master in cluster.file()?.masters {
+            cluster.kill(&master.name).await?;
+            let command = cluster.command_of(&master.name)?;
+            let mut line = VALGRIND.to_vec();
+            line.extend([output.as_str(), program.as_str()]);
+            line.extend(command.iter().map(String::as_str));
+            line.extend(TIMEOUTS);
+            cluster.remember_command(&master.name, line);
+            cluster.start_with(&master.name, Path::new("valgrind"))?;
+        }
+        cluster.wait_ready().await?;
+        let pids = masters::pids(&cluster)?;
+        Ok((cluster, Self { pids, dumps, dumped: 0 }))
+    }
+
+    /// Turns the instrumentation on. Warm up afterwards, because all code is translated anew.
+    pub async fn instrument(&self) -> Result<()> {
+        self.send("instrumentation on").await
+    }
+
+    /// Counts the instructions of each master during `work`, in millions, with the leader first. `leader` is its
+    /// position in the cluster file. Leaves the profiles in `dir`, under the names that it returns.
+    pub async fn count(
+        &mut self,
+        leader: usize,
+        dir: &Path,
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<Vec<(&'static str, f64)>> {
+        std::fs::create_dir_all(dir)
+            .with_context(|| format!("failed to create {}", dir.display()))?;
+        self.send("zero").await?;
+        work.await?;
+        self.send("dump").await?;
+        self.dumped += 1;
+        let mut pids = self.pids.clone();
+        pids.swap(0, leader);
+        let mut counts = Vec::new();
+        for (pid, role) in pids.iter().zip(["leader", "follower-1", "follower-2"]) {
+            let text = std::fs::read_to_string(self.dumps.join(format!("{pid}.{}", self.dumped)));
+            let text = text.context("failed to read callgrind's profile")?;
+            std::fs::write(dir.join(role), &text)?;
+            let total = text.lines().find_map(|line| line.strip_prefix("totals:"));
+            let total: f64 = total.context("the profile has no total")?.trim().parse()?;
+            counts.push((role, total / 1e6));
+        }
+        counts.push(("three masters", counts.iter().map(|(_, count)| count).sum()));
+        Ok(counts)
+    }
+
+    /// Sends a monitor command to each master's callgrind, and waits until it is done.
+    async fn send(&self, command: &str) -> Result<()> {
+        let send = async |pid| {
+            // A master wakes up by itself, so vgdb needs no ptrace.
+            let pid = format!("--pid={pid}");
+            process::run("vgdb", &["--max-invoke-ms=0", pid.as_str(), command], &[], None)
+                .await?
+                .ok()
+                .map(drop)
+        };
+        futures::future::try_join_all(self.pids.iter().map(send)).await.map(drop)
+    }
+}
