@@ -36,6 +36,7 @@ jobs:
       - name: Compile
         run: |
           sudo apt-get update
+          rustup default "$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
           tools/install/deps.sh --build
           deploy/package/compile.sh "$RUNNER_TEMP/binaries" "$PLATFORM"
       - uses: actions/upload-artifact@v4
@@ -69,6 +70,7 @@ jobs:
           DIST_KEY: ${{ vars.DIST_KEY }}
         run: |
           sudo apt-get update
+          rustup default "$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
           make dist BINARIES="$RUNNER_TEMP/binaries"
       - uses: actions/upload-artifact@v4
         with:
