@@ -26,7 +26,7 @@ RELEASED=b6d30a3
 MIGRATED=1b057ef
 
 OWN_BUILD="advisories cargo-install dist fuzz nft packaging simulate-damage simulate-zones"
-OWN_MACHINES="$OWN_BUILD arm64 cgroup2 chaos chaos-encrypted guards operations slow tutorial unnoticed"
+OWN_MACHINES="$OWN_BUILD arm64 cgroup2 chaos chaos-encrypted guards instructions operations slow tutorial unnoticed"
 
 # A part is a suite with its arguments, after any variables. `PACKAGE=` marks those that need fault injection.
 PACKAGE_PARTS=(
@@ -39,7 +39,7 @@ RELEASE_PARTS=(
     recovery upgrade migration upgrade-apply reboot "releases adoption team failures data kills" "PACKAGE= releases steps" failover unnoticed recipes
     week standbys zones small-third year drills storage conformance chaos "PACKAGE= chaos clocks random" chaos-encrypted outages
     network-faults nft guards "PACKAGE= operations" "PACKAGE= slow" simulate-damage simulate-zones fuzz packaging dist arm64
-    cargo-install advisories
+    instructions cargo-install advisories
 )
 
 build() { deploy/cargo.sh build --workspace "$@"; }
@@ -103,6 +103,19 @@ suite_nft() {
         "$work/nft" --version && "$work/nft" --check add table ip dry_run
         PATH=$work:$PATH deploy/cargo.sh nextest run --workspace --lib nft_accepts
     done
+}
+
+# The masters' instructions per put, read and pod, against tests/instructions/counts.json.
+suite_instructions() { # suite_instructions [--record]
+    local bench=$CARGO_TARGET_DIR/debug/quorate-bench out=$QUORATE_TEST_OUT
+    local options=(--only quorate --rounds 3 --callgrind "$out")
+    tools/install/deps.sh --valgrind
+    build_package
+    use_package
+    build --bin quorate-bench
+    "$bench" store "${options[@]}" --out "$out"
+    "$bench" control-plane "${options[@]}" --nodes 10 --pods 200 --clients 1 --json "$out/pods.json"
+    python3 tests/instructions/compare.py "$@" "$out/bench.json" "$out/pods.json"
 }
 
 suite_tutorial() {

@@ -7,6 +7,7 @@
 #   tools/install/deps.sh --etcd    everything, and the etcd that tests compare with
 #   tools/install/deps.sh --browser everything, and the Chromium that tests the dashboard
 #   tools/install/deps.sh --dist    everything, and what packs and signs a release
+#   tools/install/deps.sh --valgrind everything, and what counts instructions
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*" >&2; }
@@ -74,6 +75,9 @@ if [ "${1:-}" != --build ]; then
 fi
 if [ "${1:-}" = --etcd ]; then
     need etcd-server have etcd
+fi
+if [ "${1:-}" = --valgrind ]; then
+    need valgrind have vgdb
 fi
 if [ "${1:-}" = --dist ]; then
     need llvm have llvm-objcopy
