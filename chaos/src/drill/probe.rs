@@ -62,7 +62,7 @@ impl Entry {
 
 fn http_builder(probe: &Probe) -> Result<reqwest::ClientBuilder> {
     // reqwest needs a process-wide provider. The error says that one is installed already.
-    let _ = quorate_net_util::crypto_provider().install_default();
+    quorate_net_util::install_crypto_provider();
     let mut builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
     builder = builder.pool_max_idle_per_host(0).no_proxy();
     let url = probe.http.as_ref().and_then(|http| http.url.as_deref().filter(|_| !http.insecure));

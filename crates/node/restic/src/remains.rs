@@ -87,7 +87,7 @@ impl Remains {
             builder = builder.with_endpoint(format!("{scheme}://{host}"));
         }
         // reqwest needs a process-wide provider. The error says that one is installed already.
-        let _ = quorate_net_util::crypto_provider().install_default();
+        quorate_net_util::install_crypto_provider();
         Some(Self::Bucket(builder.build().ok()?, prefix.to_owned()))
     }
 

@@ -65,7 +65,7 @@ impl CertificateAuthority {
         let mut params = base_params(&common_name, Vec::new(), lifetime)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate = params.self_signed(&key)?.pem();
         Ok(Self { bundle: certificate.clone(), certificate, issuer: Issuer::new(params, key) })
     }
@@ -135,7 +135,7 @@ impl CertificateAuthority {
     /// # Errors
     /// When a host of the profile is none.
     pub fn issue(&self, profile: &Profile) -> Result<Tls, CertificateError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let cert = profile.params()?.signed_by(&key, &self.issuer)?.pem();
         Ok(Tls { ca: self.bundle.clone(), cert, key: key.serialize_pem() })
     }
@@ -188,7 +188,7 @@ pub fn front_proxy() -> Result<Tls, CertificateError> {
 /// # Errors
 /// When the system has no randomness.
 pub fn request() -> Result<(String, String), CertificateError> {
-    let key = KeyPair::generate()?.serialize_pem();
+    let key = new_key()?.serialize_pem();
     let request = request_for(&key)?;
     Ok((key, request))
 }
@@ -214,6 +214,11 @@ fn has_public_key(certificate_pem: &str, public_key: &[u8]) -> bool {
         x509_parser::parse_x509_certificate(&der)
             .is_ok_and(|(_, parsed)| *parsed.public_key().subject_public_key.data == *public_key)
     })
+}
+
+/// An ECDSA P-256 key. rcgen's default is P-384, with which a handshake costs many times as much.
+pub(crate) fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 #[cfg(test)]

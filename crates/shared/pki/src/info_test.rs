@@ -25,3 +25,9 @@ fn a_certificate_without_an_id_is_identified_by_its_key() {
     assert_ne!(id(&key), id(&rcgen::KeyPair::generate().unwrap()));
     assert_eq!(id(&key).to_string().parse::<CredentialId>().unwrap(), id(&key));
 }
+
+#[test]
+fn new_keys_are_p256() {
+    let key = rcgen::KeyPair::from_pem(&crate::site_key().unwrap()).unwrap();
+    assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+}

@@ -63,7 +63,7 @@ impl SiteCertificate {
 /// # Errors
 /// When the system has no randomness.
 pub fn site_key() -> Result<String, CertificateError> {
-    Ok(KeyPair::generate()?.serialize_pem())
+    Ok(crate::ca::new_key()?.serialize_pem())
 }
 
 /// A request (PKCS #10, in DER) for a certificate for `hosts`.

@@ -156,6 +156,7 @@ impl Tls {
     /// For a caller without a certificate, who knows the authority's (PEM).
     #[must_use]
     pub fn anonymous(ca: &str) -> ClientTlsConfig {
+        quorate_net_util::install_crypto_provider();
         ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).timeout(HANDSHAKE_TIMEOUT)
     }
 }

@@ -3,6 +3,7 @@
 //! the repair of invalid HTTP/2 authorities.
 
 mod backoff;
+mod crypto;
 mod h2_authority;
 pub mod http1;
 mod origin;
@@ -12,16 +13,10 @@ mod retry_after;
 mod severable;
 
 pub use backoff::Backoff;
+pub use crypto::{crypto_provider, install_crypto_provider};
 pub use h2_authority::AuthorityRewrite;
 pub use origin::{CrossOrigin, check_origin};
 pub use probe::ProbeResult;
 pub use retry::never_sent;
 pub use retry_after::retry_after;
 pub use severable::Severable;
-
-/// The cryptography of all TLS connections.
-#[must_use]
-#[expect(deprecated, reason = "ring has no post-quantum key exchange; deny.toml says why it stays")]
-pub fn crypto_provider() -> tokio_rustls::rustls::crypto::CryptoProvider {
-    tokio_rustls::rustls::crypto::ring::default_provider()
-}

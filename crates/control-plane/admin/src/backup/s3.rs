@@ -79,7 +79,7 @@ impl Bucket {
         let secrets = [Key::SecretAccessKey, Key::Token];
         let secrets = secrets.iter().filter_map(|key| builder.get_config_value(key)).collect();
         // reqwest needs a process-wide provider. The error says that one is installed already.
-        let _ = quorate_net_util::crypto_provider().install_default();
+        quorate_net_util::install_crypto_provider();
         let objects = builder.build().map_err(|error| format!("invalid S3 settings: {error}"))?;
         Ok(Self { objects: Arc::new(objects), name, prefix, secrets, variables, remedy: REMEDY })
     }
