@@ -17,34 +17,28 @@ type Fields<'a> = BTreeMap<String, &'a RawValue>;
 /// The object as an agent receives it.
 pub(crate) fn object(stored: &Object) -> v1::Object {
     let mut message = messages::object(stored);
+    message.json = stored.json_without_managed_fields();
     // Pods keep the annotation, because the downward API exposes all of a pod's annotations.
-    let annotation = (*stored.kind != kinds::POD).then_some(LAST_APPLIED);
-    if let Ok(Some(json)) = without_bookkeeping(&message.json, annotation) {
+    if *stored.kind != kinds::POD
+        && stored.meta.annotations.as_ref().is_some_and(|all| all.contains_key(LAST_APPLIED))
+        && let Ok(json) = without_last_applied(&message.json)
+    {
         message.json = json.into();
     }
     message
 }
 
-/// `None` if there is nothing to remove.
-fn without_bookkeeping(
-    json: &[u8],
-    annotation: Option<&str>,
-) -> serde_json::Result<Option<Vec<u8>>> {
+fn without_last_applied(json: &[u8]) -> serde_json::Result<Vec<u8>> {
     let (kept_annotations, kept_metadata);
     let mut object: Fields<'_> = serde_json::from_slice(json)?;
     let mut metadata = fields(&object, "metadata")?;
     let mut annotations = fields(&metadata, "annotations")?;
-    let is_annotated = annotation.and_then(|name| annotations.remove(name)).is_some();
-    if metadata.remove("managedFields").is_none() && !is_annotated {
-        return Ok(None);
-    }
-    if is_annotated {
-        kept_annotations = to_raw_value(&annotations)?;
-        metadata.insert("annotations".into(), &kept_annotations);
-    }
+    annotations.remove(LAST_APPLIED);
+    kept_annotations = to_raw_value(&annotations)?;
+    metadata.insert("annotations".into(), &kept_annotations);
     kept_metadata = to_raw_value(&metadata)?;
     object.insert("metadata".into(), &kept_metadata);
-    serde_json::to_vec(&object).map(Some)
+    serde_json::to_vec(&object)
 }
 
 fn fields<'a>(parent: &Fields<'a>, name: &str) -> serde_json::Result<Fields<'a>> {

@@ -116,6 +116,13 @@ impl PodCollector {
     }
 }
 
+/// Agents handle all other pods. In a large cluster, reconciling each of those would cost more than all
+/// of a new leader's other work.
+fn concerns(pod: &Object, node_exists: impl Fn(&str) -> bool) -> bool {
+    let node = pod.field("spec.nodeName").filter(|node| !node.is_empty());
+    node.is_some_and(|node| pod.is_deleting() || !node_exists(node))
+}
+
 fn has_ended(pod: &Object) -> bool {
     matches!(pod.field("status.phase"), Some("Succeeded" | "Failed")) && !pod.is_deleting()
 }
@@ -137,8 +144,12 @@ impl Controller for PodCollector {
             let pods = self.context.registry().cache().pods_on(object.name());
             return pods.iter().map(|pod| key_of(pod)).collect();
         }
-        let bound = object.field("spec.nodeName").is_some_and(|node| !node.is_empty());
-        if *object.kind == kinds::POD && bound && event.kind != EventKind::Deleted {
+        let exists =
+            |node: &str| self.context.registry().cache().get(&kinds::NODE, "", node).is_some();
+        if *object.kind == kinds::POD
+            && event.kind != EventKind::Deleted
+            && concerns(object, exists)
+        {
             return vec![key_of(object)];
         }
         Vec::new()
@@ -151,16 +162,10 @@ impl Controller for PodCollector {
         let is_awaited = |name: &str| !nodes.contains(name) && !cache.pods_on(name).is_empty();
         self.missing.lock().retain(|name, _| is_awaited(name));
         self.silent.0.lock().retain(|name, _| nodes.contains(name.as_str()));
-        // Agents handle all other pods. In a large cluster, reconciling each of those would cost
-        // more than all of a new leader's other work.
-        let concerns = |pod: &Object| {
-            let node = pod.field("spec.nodeName").filter(|node| !node.is_empty());
-            node.is_some_and(|node| pod.is_deleting() || !nodes.contains(node))
-        };
         let pods = cache.list(&kinds::POD, None);
         let too_many = pods.iter().filter(|pod| has_ended(pod)).count() > self.ended_kept;
-        let concerned = pods.iter().filter(|pod| concerns(pod)).map(|pod| key_of(pod));
-        concerned.chain(too_many.then(all_ended)).collect()
+        let concerned = pods.iter().filter(|pod| concerns(pod, |node| nodes.contains(node)));
+        concerned.map(|pod| key_of(pod)).chain(too_many.then(all_ended)).collect()
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {

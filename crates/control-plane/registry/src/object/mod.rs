@@ -53,12 +53,9 @@ impl ObjectKey {
     #[must_use]
     pub fn store_key(&self) -> Bytes {
         let Self { kind, namespace, name } = self;
-        let resource = kind.resource();
-        if kind.namespaced {
-            format!("{PREFIX}{resource}/{namespace}/{name}").into()
-        } else {
-            format!("{PREFIX}{resource}/{name}").into()
-        }
+        let dot = if kind.group.is_empty() { "" } else { "." };
+        let (namespace, slash) = if kind.namespaced { (namespace.as_str(), "/") } else { ("", "") };
+        [PREFIX, kind.plural, dot, kind.group, "/", namespace, slash, name].concat().into()
     }
 
     /// The reverse of [`Self::store_key`]; `None` for keys of kinds that are not served.
@@ -344,6 +341,17 @@ impl Object {
         Ok(text)
     }
 
+    /// The JSON without `managedFields`.
+    #[must_use]
+    pub fn json_without_managed_fields(&self) -> Bytes {
+        let cut = self.offsets.managed_fields.and_then(|(from, to)| {
+            // The comma is there, because the resourceVersion comes first.
+            let before = self.json[..from].strip_suffix(br#","managedFields":"#)?;
+            Some([before, &self.json[to..]].concat().into())
+        });
+        cut.unwrap_or_else(|| self.json.clone())
+    }
+
     /// The value of a selectable field.
     #[must_use]
     pub fn field(&self, path: &str) -> Option<&str> {
@@ -366,7 +374,7 @@ impl Object {
     /// about a fiftieth of decoding the object.
     #[must_use]
     pub fn mentions(&self, name: &str) -> bool {
-        memchr::memmem::find(&self.json, format!("\"{name}\"").as_bytes()).is_some()
+        memchr::memmem::find(&self.json, ["\"", name, "\""].concat().as_bytes()).is_some()
     }
 
     #[must_use]
