@@ -13,6 +13,8 @@ use crate::store::RaftStore;
 
 /// How often the leader runs its maintenance.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// A follower only samples the revision.
+const FOLLOWER_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of age-based compactions per retention period.
 const COMPACTIONS_PER_RETENTION: u32 = 10;
 /// A member that has not responded to the leader for this long is considered down.
@@ -30,12 +32,16 @@ impl LeaderMaintenance {
         let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut compactor = Compactor::new(self.compaction);
+        let mut leadership = self.store.leadership();
         let mut leads_since = Instant::now();
         loop {
             tick.tick().await;
             let state = &self.store.state;
             compactor.note(state.machine.revision(), Instant::now());
-            let Some(term) = self.store.leadership.borrow().ready else {
+            let ready = leadership.borrow_and_update().ready;
+            let Some(term) = ready else {
+                // A timeout is the usual reason to go on.
+                let _ = tokio::time::timeout(FOLLOWER_INTERVAL, leadership.changed()).await;
                 leads_since = Instant::now();
                 continue;
             };
