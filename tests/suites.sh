@@ -108,13 +108,13 @@ suite_nft() {
 # The masters' instructions per put, read and pod, against tests/instructions/counts.json.
 suite_instructions() { # suite_instructions [--record]
     local bench=$CARGO_TARGET_DIR/debug/quorate-bench out=$QUORATE_TEST_OUT
-    local options=(--only quorate --rounds 3 --callgrind "$out")
+    local counting=(--only quorate --rounds 3 --callgrind "$out")
     tools/install/deps.sh --valgrind
     build_package
     use_package
     build --bin quorate-bench
-    "$bench" store "${options[@]}" --out "$out"
-    "$bench" control-plane "${options[@]}" --nodes 10 --pods 200 --clients 1 --json "$out/pods.json"
+    "$bench" store "${counting[@]}" --out "$out"
+    "$bench" control-plane "${counting[@]}" --nodes 10 --pods 200 --clients 1 --json "$out/pods.json"
     python3 tests/instructions/compare.py "$@" "$out/bench.json" "$out/pods.json"
 }
 

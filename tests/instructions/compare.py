@@ -53,7 +53,7 @@ def main() -> int:
     for failure in found:
         print(f"FAIL  {failure}", file=sys.stderr)
     if found:
-        print("PACKAGE must be an optimized build. If the rise is intended, run again with ARGS=--record.", file=sys.stderr)
+        print("PACKAGE must be optimized. If the change is intended, use ARGS=--record.", file=sys.stderr)
     return 1 if found else 0
 
 

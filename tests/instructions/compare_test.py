@@ -10,7 +10,8 @@ class Limits(unittest.TestCase):
             self.assertIn("puts rose", failures({"puts": rounds}, {"puts": [highest + 1]})[0])
 
     def test_a_renamed_figure_fails(self):
-        self.assertEqual(failures({"old": [1]}, {"new": [1]}), ["new has no recorded count", "old was not measured"])
+        found = failures({"old": [1]}, {"new": [1]})
+        self.assertEqual(found, ["new has no recorded count", "old was not measured"])
 
 
 if __name__ == "__main__":
