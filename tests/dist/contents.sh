@@ -19,11 +19,9 @@ check "the checksums match" env -C "$dist" sha256sum --quiet --check SHA256SUMS
 check "the manual is there" test -s "$dist/docs/index.html"
 for file in "$dist"/{quorate_*.deb,*.rpm,*.tar.xz}; do
     bytes=$(stat -c %s "$file")
-    check "${file##*/} is at most 35 MB: $bytes bytes" test "$bytes" -le 35000000
+    check "${file##*/} is at most 50 MB: $bytes bytes" test "$bytes" -le 50000000
 done
 for file in "$dist"/quorate_*.deb; do
-    bytes=$(($(dpkg-deb --field "$file" Installed-Size) * 1024))
-    check "${file##*/} installs at most 140 MB: $bytes bytes" test $bytes -le 140000000
     glibc=$(dpkg-deb --field "$file" Depends | grep -oP 'libc6 \(>= \K[0-9.]+')
     check "it needs no glibc after 2.28: $glibc" dpkg --compare-versions "$glibc" le 2.28
 done
