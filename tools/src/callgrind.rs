@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use quorate_testkit::{TestCluster, process};
 
 use crate::hardware::{Hardware, HardwareOption};
@@ -40,9 +42,9 @@ impl Counter {
             cluster.remember_command(&master.name, line);
             cluster.start_with(&master.name, Path::new("valgrind"))?;
         }
+        let counter = Self { pids: masters::pids(&cluster)?, dumps, dumped: 0 };
         cluster.wait_ready().await?;
-        let pids = masters::pids(&cluster)?;
-        Ok((cluster, Self { pids, dumps, dumped: 0 }))
+        Ok((cluster, counter))
     }
 
     /// Turns the instrumentation on. Warm up afterwards, because all code is translated anew.
@@ -90,5 +92,14 @@ impl Counter {
                 .map(drop)
         };
         futures::future::try_join_all(self.pids.iter().map(send)).await.map(drop)
+    }
+}
+
+/// The cluster's own teardown does not recognize masters that run under valgrind.
+impl Drop for Counter {
+    fn drop(&mut self) {
+        for pid in &self.pids {
+            let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
+        }
     }
 }
