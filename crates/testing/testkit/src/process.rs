@@ -21,9 +21,11 @@ pub fn binary() -> Result<PathBuf> {
         return Ok(path);
     }
     let own = std::env::current_exe().context("failed to locate the current executable")?;
-    // target/debug/quorate-demo, or target/debug/deps/basics-0123456789abcdef
+    // target/debug/quorate-demo, or target/debug/build/PACKAGE/HASH/out/TEST
+    let build = own.ancestors().nth(4).filter(|dir| dir.ends_with("build"));
+    let mut siblings = [own.as_path()].into_iter().chain(build);
     let found =
-        own.ancestors().skip(1).take(2).map(|dir| dir.join("quorate")).find(|p| p.is_file());
+        siblings.find_map(|path| Some(path.with_file_name("quorate")).filter(|p| p.is_file()));
     found.with_context(|| {
         format!(
             "no `quorate` binary beside {}: build it first (`cargo build --workspace --bins`, \
