@@ -47,7 +47,7 @@ impl Counter {
         Ok((cluster, counter))
     }
 
-    /// Turns the instrumentation on. Warm up afterwards, because all code is translated anew.
+    /// Turns the instrumentation on. Warm up afterwards, because valgrind translates all code again.
     pub async fn instrument(&self) -> Result<()> {
         self.send("instrumentation on").await
     }
