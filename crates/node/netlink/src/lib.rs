@@ -10,9 +10,10 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::{Stream, TryStreamExt as _};
 use quorate_objects::net::Ipv4Net;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteIpTunnel, RouteLwTunnelEncap, RouteMessage, RouteScope,
     RouteType,
@@ -80,9 +81,26 @@ where
             Error::NetlinkError(message) => NetlinkError::Kernel(message.to_io()),
             other => NetlinkError::Protocol(Box::new(other)),
         }),
-        () = connection => Err(NetlinkError::Closed),
+        _ = connection => Err(NetlinkError::Closed),
         () = tokio::time::sleep(TIMEOUT) => Err(NetlinkError::Timeout),
     }
+}
+
+/// Collects a dump, and repeats one that a concurrent change has interrupted.
+async fn dump<T, S>(start: impl Fn() -> S) -> Result<Vec<T>, Error>
+where
+    S: Stream<Item = Result<T, Error>>,
+{
+    loop {
+        match start().try_collect().await {
+            Err(Error::IncompleteDump) => {}
+            complete => return complete,
+        }
+    }
+}
+
+async fn routes(handle: &Handle) -> Result<Vec<RouteMessage>, Error> {
+    dump(|| handle.route().dump().match_family(AddressFamily::Inet).execute()).await
 }
 
 /// Treats "already exists" and "not found" errors as success.
@@ -145,12 +163,13 @@ pub async fn add_tunnel(name: &str, mtu: u32, port: u16) -> Result<(), NetlinkEr
 }
 
 pub async fn delete_link(link: u32) -> Result<(), NetlinkError> {
-    request(|handle| async move { idempotent(handle.link().del(link).execute().await) }).await
+    request(|handle| async move { idempotent(handle.link().del_ifindex(link).execute().await) })
+        .await
 }
 
 /// Makes a bridge pass its traffic through netfilter.
 pub async fn enable_bridge_netfilter(name: &str) -> Result<(), NetlinkError> {
-    let link = LinkBridge::new(name).nf_call_iptables(true).nf_call_ip6tables(true).build();
+    let link = LinkBridge::new(name).up().nf_call_iptables(true).nf_call_ip6tables(true).build();
     request(|handle| handle.link().change(link).execute()).await
 }
 
@@ -161,21 +180,15 @@ pub async fn lease_address(
     lifetime: Duration,
 ) -> Result<(), NetlinkError> {
     let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).min(MAX_LEASE_SECONDS);
-    let mut lease = CacheInfo::default();
-    (lease.ifa_preferred, lease.ifa_valid) = (seconds, seconds);
-    request(|handle| {
-        let mut add = handle.address().add(link, ip.into(), 32).replace();
-        add.message_mut().attributes.push(AddressAttribute::CacheInfo(lease));
-        add.execute()
-    })
-    .await
+    let address = AddressMessageBuilder::<Ipv4Addr>::new().ifindex(link).address(ip, 32);
+    let lease = address.lifetimes(seconds, seconds).build();
+    request(|handle| handle.address().replace(lease).execute()).await
 }
 
 /// The addresses that [`lease_address`] has put on a link.
 pub async fn leased_addresses(link: u32) -> Result<Vec<Ipv4Addr>, NetlinkError> {
-    let all: Vec<AddressMessage> = request(|handle| {
-        let query = handle.address().get().set_link_index_filter(link);
-        query.set_prefix_length_filter(32).execute().try_collect()
+    let all = request(|handle| async move {
+        dump(|| handle.address().dump().match_ifindex(link).execute()).await
     })
     .await?;
     let leased = |message: &AddressMessage| {
@@ -189,14 +202,14 @@ pub async fn leased_addresses(link: u32) -> Result<Vec<Ipv4Addr>, NetlinkError> 
                 _ => {}
             }
         }
-        ip.filter(|_| short_lived)
+        ip.filter(|_| short_lived && message.header.prefix_len == 32)
     };
     Ok(all.iter().filter_map(leased).collect())
 }
 
 /// Deletes a /32 address.
 pub async fn delete_address(link: u32, ip: Ipv4Addr) -> Result<(), NetlinkError> {
-    let address = AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(ip, 32).build();
+    let address = AddressMessageBuilder::<Ipv4Addr>::new().ifindex(link).address(ip, 32).build();
     request(|handle| async move { idempotent(handle.address().del(address).execute().await) }).await
 }
 
@@ -216,9 +229,7 @@ pub struct TunnelRoute {
 pub type TunnelRoutes = BTreeMap<Ipv4Net, TunnelRoute>;
 
 pub async fn tunnel_routes(link: u32) -> Result<TunnelRoutes, NetlinkError> {
-    let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
-    let all: Vec<RouteMessage> =
-        request(|handle| handle.route().get(query).execute().try_collect()).await?;
+    let all = request(|handle| async move { routes(&handle).await }).await?;
     let through_link =
         |route: &&RouteMessage| route.attributes.contains(&RouteAttribute::Oif(link));
     Ok(all.iter().filter(through_link).filter_map(tunnel_route).collect())
@@ -254,7 +265,7 @@ pub async fn change_tunnel_routes(
     set: TunnelRoutes,
 ) -> Result<(), NetlinkError> {
     let to = move |network: Ipv4Net| {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(link);
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static().output_interface(link);
         route.destination_prefix(network.network(), network.prefix()).scope(RouteScope::Link)
     };
     request(|handle| async move {
@@ -269,7 +280,7 @@ pub async fn change_tunnel_routes(
             ];
             let route = to(network).pref_source(source);
             let route = if remote.is_unspecified() { route } else { route.encap_ip(tunnel) };
-            handle.route().add(route.build()).replace().execute().await?;
+            handle.route().replace(route.build()).execute().await?;
         }
         Ok(())
     })
@@ -282,7 +293,7 @@ pub async fn change_local_routes(
     add: Vec<Ipv4Addr>,
 ) -> Result<(), NetlinkError> {
     let to = |ip| {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(LOOPBACK);
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static().output_interface(LOOPBACK);
         let route = route.destination_prefix(ip, 32).table_id(LOCAL_TABLE);
         route.kind(RouteType::Local).scope(RouteScope::Host)
     };
@@ -291,7 +302,7 @@ pub async fn change_local_routes(
             idempotent(handle.route().del(any_origin(to(ip))).execute().await)?;
         }
         for ip in add {
-            handle.route().add(to(ip).build()).replace().execute().await?;
+            handle.route().replace(to(ip).build()).execute().await?;
         }
         Ok(())
     })

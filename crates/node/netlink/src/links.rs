@@ -13,7 +13,7 @@ use rtnetlink::{
 };
 
 use crate::netns::Namespace;
-use crate::{NetlinkError, idempotent, link_index, request, request_in};
+use crate::{NetlinkError, dump, idempotent, link_index, request, request_in, routes};
 
 /// Name of the network device inside a pod.
 pub(crate) const POD_DEVICE: &str = "eth0";
@@ -47,17 +47,17 @@ impl From<LinkMessage> for Link {
 }
 
 async fn by_name(handle: &Handle, name: &str) -> Result<Link, Error> {
-    let found = handle.link().get().match_name(name.to_owned()).execute().try_next().await?;
+    let found = handle.link().dump().match_name(name).execute().try_next().await?;
     found.map(Link::from).ok_or(Error::RequestFailed)
 }
 
 async fn by_index(handle: &Handle, index: u32) -> Result<Link, Error> {
-    let found = handle.link().get().match_index(index).execute().try_next().await?;
+    let found = handle.link().dump().match_ifindex(index).execute().try_next().await?;
     found.map(Link::from).ok_or(Error::RequestFailed)
 }
 
 async fn raise(handle: &Handle, index: u32, mtu: u32) -> Result<(), Error> {
-    handle.link().set(LinkUnspec::new_with_index(index).mtu(mtu).up().build()).execute().await
+    handle.link().set(LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build()).execute().await
 }
 
 /// Looks up a host device by name.
@@ -80,7 +80,7 @@ pub async fn ensure_up(name: &str, mtu: u32) -> Result<Link, NetlinkError> {
 /// Adds an address to a device. Idempotent.
 pub async fn add_address(link: u32, ip: Ipv4Addr, prefix: u8) -> Result<(), NetlinkError> {
     request(|handle| async move {
-        idempotent(handle.address().add(link, ip.into(), prefix).execute().await)
+        idempotent(handle.address().add_ip(link, ip.into(), prefix).execute().await)
     })
     .await
 }
@@ -102,8 +102,7 @@ pub async fn set_pod_mtu(pod: &Namespace, bridge: u32, mtu: u32) -> Result<(), N
 /// The smallest MTU of the devices that have a default route.
 pub async fn default_route_mtu() -> Result<Option<u32>, NetlinkError> {
     request(|handle| async move {
-        let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let routes: Vec<RouteMessage> = handle.route().get(query).execute().try_collect().await?;
+        let routes = routes(&handle).await?;
         let is_default = |route: &&RouteMessage| {
             route.header.destination_prefix_length == 0
                 && route.header.table == RouteHeader::RT_TABLE_MAIN
@@ -130,9 +129,7 @@ pub async fn enable_hairpin(bridge: u32) -> Result<(), NetlinkError> {
         })
     };
     request(|handle| async move {
-        let mut query = handle.link().get();
-        query.message_mut().attributes.push(LinkAttribute::Controller(bridge));
-        let ports: Vec<LinkMessage> = query.execute().try_collect().await?;
+        let ports = dump(|| handle.link().dump().match_master(bridge).execute()).await?;
         for port in ports.iter().filter(|port| !port.attributes.iter().any(has_hairpin)) {
             let link = LinkBridgePort::new(port.header.index).hairpin(true).build();
             idempotent(handle.link().set_port(link).execute().await)?;
@@ -169,7 +166,7 @@ pub async fn attach(namespace: &Namespace, to: &Attachment) -> Result<(), Netlin
     let (port, descriptor) = (&port, namespace.descriptor());
     request(|handle| async move {
         if let Some(old) = link_index(port) {
-            idempotent(handle.link().del(old).execute().await)?;
+            idempotent(handle.link().del_ifindex(old).execute().await)?;
         }
         handle.link().add(LinkVeth::new(port, inner).build()).execute().await?;
         let moved = LinkUnspec::new_with_name(inner).setns_by_fd(descriptor).build();
@@ -179,7 +176,7 @@ pub async fn attach(namespace: &Namespace, to: &Attachment) -> Result<(), Netlin
             outer = outer.controller(bridge);
         } else {
             let index = by_name(&handle, port).await?.index;
-            handle.address().add(index, gateway.into(), cidr.prefix()).execute().await?;
+            handle.address().add_ip(index, gateway.into(), cidr.prefix()).execute().await?;
         }
         handle.link().set(outer.build()).execute().await
     })
@@ -187,8 +184,8 @@ pub async fn attach(namespace: &Namespace, to: &Attachment) -> Result<(), Netlin
     request_in(Some(namespace), |handle| async move {
         let index = by_name(&handle, inner).await?.index;
         raise(&handle, index, mtu).await?;
-        handle.address().add(index, address.into(), cidr.prefix()).execute().await?;
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build();
+        handle.address().add_ip(index, address.into(), cidr.prefix()).execute().await?;
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static().gateway(gateway).build();
         handle.route().add(route).execute().await
     })
     .await
