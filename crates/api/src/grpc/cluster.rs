@@ -276,16 +276,16 @@ impl ClusterService {
     async fn free_space(&self, revision: u64) -> Result<v1::CompactResponse, StoreError> {
         let current = self.store.read_revision().await?;
         let revision = if revision == 0 { current } else { revision };
-        let bytes_before = self.store.status().state_bytes;
+        let bytes_before = self.store.usage().state_bytes;
         match self.store.compact(revision, true).await {
             Ok(_) | Err(StoreError::Compacted(_)) => {}
             Err(error) => return Err(error),
         }
         self.store.defragment().await?;
-        let after = self.store.status();
+        let (status, after) = (self.store.status(), self.store.usage());
         // The NOSPACE alarm clears automatically only well below the quota, so clear it here.
-        let alarm = Alarm { member: after.id, kind: AlarmKind::NoSpace.into() };
-        if after.alarms.contains(&alarm) && after.state_bytes < after.budget_bytes {
+        let alarm = Alarm { member: status.id, kind: AlarmKind::NoSpace.into() };
+        if status.alarms.contains(&alarm) && after.state_bytes < after.budget_bytes {
             self.store.set_alarm(alarm, false).await?;
         }
         let (bytes_after, quota_bytes) = (after.state_bytes, after.budget_bytes);
@@ -295,6 +295,7 @@ impl ClusterService {
     fn describe(&self, s: &StoreStatus) -> v1::StatusResponse {
         let nodes = self.registry.cache().list(&kinds::NODE, None);
         let ready = nodes.iter().filter(|node| is_ready(node)).count();
+        let usage = self.store.usage();
         let mut response = v1::StatusResponse {
             cluster_id: self.cluster_id.clone(),
             name: s.name.clone(),
@@ -309,7 +310,7 @@ impl ClusterService {
             members: members(s),
             nodes_ready: u32::try_from(ready).unwrap_or(u32::MAX),
             nodes_total: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
-            disk_bytes: s.disk_bytes,
+            disk_bytes: usage.disk_bytes,
             resident_bytes: quorate_metrics::process::resident_bytes(),
             leader_work_running: s.leadership.ready.is_some(),
             alarms: s.own_alarms().map(|kind| alarm_name(kind).to_owned()).collect(),
@@ -329,7 +330,7 @@ impl ClusterService {
         if s.disk_low && s.own_alarms().all(|kind| kind != AlarmKind::NoSpace) {
             response.alarms.push("DISK_LOW".to_owned());
         }
-        quorate_admin::report_store(s, &mut response);
+        quorate_admin::report_store(s, usage, &mut response);
         self.admin.report(&mut response);
         response
     }

@@ -15,7 +15,7 @@ use quorate_metrics::{CONTENT_TYPE as FORMAT, Collect, Scrape};
 use quorate_registry::{Registry, has_leader};
 use quorate_serve::auth::User;
 use quorate_serve::concurrency::Metrics;
-use quorate_store::{Role, SharedStore, StoreStatus};
+use quorate_store::{Role, SharedStore, StoreStatus, StoreUsage};
 
 use crate::findings::FindingsService;
 
@@ -48,7 +48,7 @@ async fn render(sources: &Sources) -> String {
     let mut scrape = Scrape::default();
     let help = "1 if this master can reach a leader that has a quorum.";
     scrape.gauge("etcd_server_has_leader", help, u8::from(has_leader));
-    store(&mut scrape, &sources.store.status());
+    store(&mut scrape, &sources.store.status(), sources.store.usage());
     sources.store.write_metrics(&mut scrape);
     requests(&mut scrape, &sources.requests);
     sources.admin.write_metrics(&mut scrape);
@@ -59,7 +59,7 @@ async fn render(sources: &Sources) -> String {
     scrape.finish()
 }
 
-fn store(scrape: &mut Scrape, s: &StoreStatus) {
+fn store(scrape: &mut Scrape, s: &StoreStatus, usage: StoreUsage) {
     let bit = u8::from;
     scrape.gauge(
         "etcd_server_is_leader",
@@ -85,13 +85,13 @@ fn store(scrape: &mut Scrape, s: &StoreStatus) {
     let help = "Revision up to which history is compacted.";
     scrape.gauge("etcd_debugging_mvcc_compact_revision", help, s.compact_revision);
     let help = "Size of the state database on disk, in bytes.";
-    scrape.gauge("etcd_mvcc_db_total_size_in_bytes", help, s.state_bytes);
+    scrape.gauge("etcd_mvcc_db_total_size_in_bytes", help, usage.state_bytes);
     let help = "Estimated size of the live (not deleted or compacted) state, in bytes.";
-    scrape.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, s.state_bytes_in_use);
+    scrape.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, usage.state_bytes_in_use);
     let help = "Size of the state database and the Raft log on disk, in bytes.";
-    scrape.gauge("quorate_store_disk_bytes", help, s.disk_bytes);
+    scrape.gauge("quorate_store_disk_bytes", help, usage.disk_bytes);
     let help = "Storage quota in bytes; 0 if unlimited.";
-    scrape.gauge("etcd_server_quota_backend_bytes", help, s.budget_bytes);
+    scrape.gauge("etcd_server_quota_backend_bytes", help, usage.budget_bytes);
     scrape.gauge("quorate_store_alarms", "Number of active alarms.", s.alarms.len());
     if let Some(ms) = s.quorum_ack_ms {
         let seconds = ms as f64 / 1e3;

@@ -3,10 +3,10 @@
 use quorate_health::control_plane::{codes, own};
 use quorate_health::{Code, Subject};
 use quorate_proto::v1::StatusResponse;
-use quorate_store::{StoreStatus, StoreWarning};
+use quorate_store::{StoreStatus, StoreUsage, StoreWarning};
 
 /// Adds the store's warnings, and its use of the quota, to a master's status.
-pub fn report_store(store: &StoreStatus, status: &mut StatusResponse) {
+pub fn report_store(store: &StoreStatus, usage: StoreUsage, status: &mut StatusResponse) {
     let name = &store.name;
     for (warning, text) in &store.warnings {
         let finding = |code: &Code| code.finding(Subject::master(name), format!("{name}: {text}"));
@@ -19,7 +19,7 @@ pub fn report_store(store: &StoreStatus, status: &mut StatusResponse) {
         };
         own::report(status, finding);
     }
-    if let Some(finding) = own::store_usage(name, store.state_bytes, store.budget_bytes) {
+    if let Some(finding) = own::store_usage(name, usage.state_bytes, usage.budget_bytes) {
         own::report(status, finding);
     }
 }

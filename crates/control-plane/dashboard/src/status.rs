@@ -119,14 +119,15 @@ impl Reporter {
         let mut own = StatusResponse { name: status.name.clone(), ..StatusResponse::default() };
         self.admin.report(&mut own);
         own.warnings.extend(status.damage.clone());
-        quorate_admin::report_store(status, &mut own);
+        let usage = self.store.usage();
+        quorate_admin::report_store(status, usage, &mut own);
         let lag = |one: &MemberStatus| {
             Some((one.member.name.clone(), status.last_index.saturating_sub(one.matched_index?)))
         };
         Report {
             details: Details {
                 version: self.version.clone(),
-                disk_bytes: status.disk_bytes,
+                disk_bytes: usage.disk_bytes,
                 certificate_expires: own.certificate_expires,
                 last_backup: own.last_backup,
                 last_uploaded_backup: own.last_uploaded_backup,

@@ -50,7 +50,7 @@ impl Maintenance for Etcd {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         self.guard_stale(&request)?;
         let has_leader = has_leader(&*self.store).await;
-        let status = self.store.status();
+        let (status, usage) = (self.store.status(), self.store.usage());
         let leader = status.leadership.leader.as_ref().filter(|_| has_leader);
         let leader = leader.map_or(0, |leader| leader.id);
         let mut errors: Vec<String> = status.alarms.iter().map(alarm_text).collect();
@@ -62,15 +62,15 @@ impl Maintenance for Etcd {
             header: self.header(status.revision),
             storage_version: ETCD_VERSION.to_owned(),
             version,
-            db_size: signed(status.state_bytes),
+            db_size: signed(usage.state_bytes),
             leader,
             raft_index: status.last_index,
             raft_term: status.leadership.term,
             raft_applied_index: status.applied_index,
             errors,
-            db_size_in_use: signed(status.state_bytes_in_use),
+            db_size_in_use: signed(usage.state_bytes_in_use),
             is_learner: status.role == Role::Learner,
-            db_size_quota: signed(status.budget_bytes),
+            db_size_quota: signed(usage.budget_bytes),
         }))
     }
 

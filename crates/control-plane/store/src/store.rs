@@ -137,14 +137,6 @@ pub struct StoreStatus {
     pub compact_revision: Revision,
     /// Time since the leader last confirmed its quorum. Set only on the leader.
     pub quorum_ack_ms: Option<u64>,
-    /// Disk usage of the state and the log (0 for an in-memory store).
-    pub disk_bytes: u64,
-    /// Disk usage of the state alone, which counts against the storage quota.
-    pub state_bytes: u64,
-    /// Estimated part of `state_bytes` that holds live data.
-    pub state_bytes_in_use: u64,
-    /// The storage quota; 0 means unlimited.
-    pub budget_bytes: u64,
     /// Active alarms of all members.
     pub alarms: Vec<Alarm>,
     pub cluster_version: ClusterVersion,
@@ -159,6 +151,19 @@ pub struct StoreStatus {
     pub damage: Option<String>,
     /// What has recently happened to this member's files, and why it does not vote; one sentence each.
     pub warnings: Vec<(StoreWarning, String)>,
+}
+
+/// The size of a master's store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreUsage {
+    /// Disk usage of the state and the log (0 for an in-memory store).
+    pub disk_bytes: u64,
+    /// Disk usage of the state alone, which counts against the storage quota.
+    pub state_bytes: u64,
+    /// Estimated part of `state_bytes` that holds live data.
+    pub state_bytes_in_use: u64,
+    /// The storage quota; 0 means unlimited.
+    pub budget_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -291,7 +296,13 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
+    /// Reads only memory, so it can be polled.
     fn status(&self) -> StoreStatus;
+
+    /// May read the disk.
+    fn usage(&self) -> StoreUsage {
+        StoreUsage::default()
+    }
 
     /// Grants a lease. If `id` is 0, the store picks one. A TTL too short to survive a leader
     /// election is raised to the minimum.

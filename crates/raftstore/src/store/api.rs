@@ -15,8 +15,9 @@ use quorate_store::{
     Alarm, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest, Consistency,
     HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
     NewMember, PeerQueryHandler, RangeRequest, RangeResponse, Revision, Role, Roster,
-    SERVING_VERSION, Snapshot, Store, StoreError, StoreStatus, StoreWarning, Term, TxnRequest,
-    TxnResponse, WatchRequest, Watcher, check_command, grant_lease, reads_only, single_operations,
+    SERVING_VERSION, Snapshot, Store, StoreError, StoreStatus, StoreUsage, StoreWarning, Term,
+    TxnRequest, TxnResponse, WatchRequest, Watcher, check_command, grant_lease, reads_only,
+    single_operations,
 };
 use tokio::sync::watch;
 
@@ -147,10 +148,6 @@ impl Store for RaftStore {
             revision: self.state.machine.revision(),
             compact_revision: self.state.machine.compact_revision(),
             quorum_ack_ms: metrics.last_quorum_acked.map(|acked| millis(acked.real_elapsed())),
-            disk_bytes: self.disk_bytes(),
-            state_bytes: self.state.backend.disk_bytes(),
-            state_bytes_in_use: self.state.backend.live_bytes(),
-            budget_bytes: self.budget,
             alarms,
             damage: damage.or_else(|| self.unconfirmed.lock().clone()),
             warnings,
@@ -158,6 +155,15 @@ impl Store for RaftStore {
             disk_stalled: self.disk_stalled.load(Relaxed),
             disk_low: self.space.is_disk_low(),
             declared_standby: self.declared_standby,
+        }
+    }
+
+    fn usage(&self) -> StoreUsage {
+        StoreUsage {
+            disk_bytes: self.disk_bytes(),
+            state_bytes: self.state.backend.disk_bytes(),
+            state_bytes_in_use: self.state.backend.live_bytes(),
+            budget_bytes: self.budget,
         }
     }
 
