@@ -26,7 +26,7 @@ impl Hints {
     pub(crate) async fn run(&self, store: &SharedStore) {
         loop {
             self.update(store);
-            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+            quorate_host::tick(MEMBER_POLL_INTERVAL).await;
         }
     }
 

@@ -48,7 +48,7 @@ impl Ipv6Api {
             if let Some(credentials) = &self.credentials {
                 credentials.set_ipv6_addresses(listeners.addresses().collect());
             }
-            tokio::time::sleep(INTERVAL).await;
+            quorate_host::tick(INTERVAL).await;
         }
     }
 

@@ -47,10 +47,10 @@ impl Stall {
         // Task "stall": lives as long as the runtime; it has nothing that can fail.
         runtime.spawn(async move {
             loop {
-                let (begin, before) = (Instant::now(), missed.load(Relaxed));
-                tokio::time::sleep(POLL_INTERVAL).await;
+                let (due, before) = (quorate_host::next_tick(POLL_INTERVAL), missed.load(Relaxed));
+                tokio::time::sleep_until(due).await;
                 // The thread may not have counted yet what both have missed.
-                let late = millis(begin.elapsed().saturating_sub(POLL_INTERVAL));
+                let late = millis(due.elapsed());
                 if late <= millis(THRESHOLD) {
                     continue;
                 }

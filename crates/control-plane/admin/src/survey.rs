@@ -60,7 +60,7 @@ impl Survey {
                     (true, None) => tracing::info!("clock agrees with the other masters again"),
                     _ => {}
                 }
-                tokio::time::sleep(INTERVAL).await;
+                quorate_host::tick(INTERVAL).await;
             }
         };
         cancel.run_until_cancelled(rounds).await;

@@ -171,7 +171,7 @@ pub(crate) fn watch_masters(
     // Task "masters": runs until shutdown, which also ends all sessions.
     tokio::spawn(cancel.run_until_cancelled_owned(async move {
         loop {
-            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
+            quorate_host::tick(MEMBER_POLL_INTERVAL).await;
             let now = master_urls(&store.status());
             known.send_if_modified(|known| std::mem::replace(known, now) != *known);
         }

@@ -84,7 +84,7 @@ impl LeaderMonitor {
 
     async fn run(self, store: SharedStore) {
         loop {
-            sleep(TICK).await;
+            quorate_host::tick(TICK).await;
             if self.streams.is_closed() && self.contact.is_closed() {
                 continue;
             }

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_host::{next_tick, tick};
 use quorate_store::{AlarmKind, Command, CommandKind, CompactRequest, Revision, Store as _, Term};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, timeout_at};
 
 use crate::options::AutoCompaction;
 use crate::store::RaftStore;
@@ -29,19 +30,16 @@ pub(crate) struct LeaderMaintenance {
 impl LeaderMaintenance {
     /// Runs the maintenance loop. Failed steps are retried on a later tick.
     pub(crate) async fn run(self) {
-        let mut tick = interval(TICK_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut compactor = Compactor::new(self.compaction);
         let mut leadership = self.store.leadership();
         let mut leads_since = Instant::now();
         loop {
-            tick.tick().await;
             let state = &self.store.state;
             compactor.note(state.machine.revision(), Instant::now());
             let ready = leadership.borrow_and_update().ready;
             let Some(term) = ready else {
                 // A timeout is the usual reason to go on.
-                let _ = tokio::time::timeout(FOLLOWER_INTERVAL, leadership.changed()).await;
+                let _ = timeout_at(next_tick(FOLLOWER_INTERVAL), leadership.changed()).await;
                 leads_since = Instant::now();
                 continue;
             };
@@ -52,6 +50,7 @@ impl LeaderMaintenance {
             if let Some(revision) = due {
                 self.compact(revision, term).await;
             }
+            tick(TICK_INTERVAL).await;
         }
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::log::LogReader;
 use crate::maintenance::quota::free_bytes;
@@ -50,12 +50,10 @@ pub(super) fn index(id: Option<LogId>) -> u64 {
 impl LogPurger {
     /// Runs the purge loop, on every member, until Raft stops or the caller cancels it.
     pub(crate) async fn run(self) {
-        let mut tick = interval(CHECK_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // After installing a snapshot, a member takes a moment to answer heartbeats again.
         let mut transfer_until = Instant::now();
         loop {
-            tick.tick().await;
+            quorate_host::tick(CHECK_INTERVAL).await;
             if self.peers.transfers.load(Relaxed) > 0 {
                 transfer_until = Instant::now() + self.peers.timers.scale(CATCH_UP_CONTACT_TIMEOUT);
             }

@@ -237,10 +237,7 @@ pub(crate) struct QuotaMonitor {
 impl QuotaMonitor {
     /// Runs the monitoring loop. Failed steps are retried on the next tick.
     pub(crate) async fn run(mut self) {
-        let mut tick = tokio::time::interval(CHECK_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            tick.tick().await;
             let (own, pressure) = measure(&self.store).await;
             if let Err(error) = self.alarm(pressure).await {
                 tracing::warn!(%error, "failed to update the NOSPACE alarm");
@@ -248,6 +245,7 @@ impl QuotaMonitor {
             if own >= Pressure::Events {
                 self.rewrite().await;
             }
+            quorate_host::tick(CHECK_INTERVAL).await;
         }
     }
 

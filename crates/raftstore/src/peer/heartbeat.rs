@@ -26,11 +26,11 @@ pub(crate) struct HeartbeatTask {
 
 impl HeartbeatTask {
     pub(crate) async fn run(mut self) {
-        let mut tick = tokio::time::interval(self.interval);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut previous = None;
         loop {
-            self.suspicion.record_stall(tick.tick().await.elapsed());
+            let due = quorate_host::next_tick(self.interval);
+            tokio::time::sleep_until(due).await;
+            self.suspicion.record_stall(due.elapsed());
             let is_leader = self.raft.is_leader();
             let progress = {
                 let metrics = self.raft.metrics();

@@ -18,21 +18,11 @@ use parking_lot::Mutex;
 use quorate_process_local::ProcessLocal;
 
 const STEP: Duration = Duration::from_millis(50);
-/// The longest sleep between two readings.
-const MAX_SLEEP: Duration = Duration::from_millis(61);
 
 static LAST_READING: ProcessLocal<Mutex<RunningInstant>> = ProcessLocal::new(|| {
     let now = Instant::now();
     Mutex::new(RunningInstant { running: now, real: now })
 });
-
-static ORIGIN: ProcessLocal<Instant> = ProcessLocal::new(Instant::now);
-
-/// All sleeps take their readings at the same times, so that the thread wakes once for them.
-fn until_shared_wake_up() -> Duration {
-    let passed = ORIGIN.get().elapsed().as_nanos() % MAX_SLEEP.as_nanos();
-    MAX_SLEEP - Duration::from_nanos_u128(passed)
-}
 
 /// A reading of the running clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,7 +134,9 @@ impl Future for Sleep {
             if left.is_zero() {
                 return Poll::Ready(());
             }
-            self.step = Some(Box::pin(tokio::time::sleep(left.min(until_shared_wake_up()))));
+            let end = tokio::time::Instant::now() + left.min(STEP);
+            let wake_up = end.min(quorate_host::next_tick(STEP));
+            self.step = Some(Box::pin(tokio::time::sleep_until(wake_up)));
         }
     }
 }

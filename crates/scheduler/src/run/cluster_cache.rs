@@ -170,9 +170,10 @@ impl Standby {
 
     /// Syncs periodically with the watch cache for as long as it is polled. Cancel-safe.
     pub async fn follow(&mut self) -> Infallible {
+        // A master that has just started or lost leadership has more urgent work.
+        tokio::time::sleep(STANDBY_SYNC_INTERVAL / 2).await;
         loop {
-            // Sleep first: a master that has just started or lost leadership has more urgent work.
-            tokio::time::sleep(STANDBY_SYNC_INTERVAL).await;
+            quorate_host::tick(STANDBY_SYNC_INTERVAL).await;
             if let Err(error) = self.step().await {
                 // Debug level only: nothing waits for the standby, and the cache may not be synced
                 // yet.

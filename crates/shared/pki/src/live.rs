@@ -130,7 +130,7 @@ impl LiveTls {
     pub async fn follow_files(self) {
         let mut failing = false;
         loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
+            quorate_host::tick(RELOAD_INTERVAL).await;
             let live = self.clone();
             let reloaded = quorate_host::spawn_blocking(move || live.reload()).await;
             let reloaded = reloaded.unwrap_or_else(|error| Err(io::Error::other(error)));

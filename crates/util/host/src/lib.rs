@@ -10,6 +10,7 @@ mod identity;
 mod listener;
 mod stream;
 mod thread;
+mod tick;
 
 use std::io;
 use std::path::Path;
@@ -32,6 +33,7 @@ pub use thread::{
     Thread, blocking_io, blocking_recv, blocking_send, parallelism, sleep, spawn_blocking,
     spawn_event_loop, spawn_thread,
 };
+pub use tick::{next_tick, tick};
 
 static SIMULATOR: OnceLock<Box<dyn Simulator>> = OnceLock::new();
 

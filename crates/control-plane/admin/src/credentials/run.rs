@@ -138,7 +138,7 @@ impl Credentials {
             tokio::select! {
                 Ok(()) = records.changed() => {}
                 Ok(()) = leadership.changed() => {}
-                () = sleep(RECORDS_INTERVAL) => {}
+                () = quorate_host::tick(RECORDS_INTERVAL) => {}
             }
         }
     }

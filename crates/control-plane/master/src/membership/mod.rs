@@ -76,7 +76,7 @@ impl Task {
     async fn run(mut self) {
         let (mut seen, mut changed_at, mut handled) = (None, None, None);
         loop {
-            sleep(TICK).await;
+            quorate_host::tick(TICK).await;
             let status = self.store.status();
             if self.indexes[1].0.elapsed() >= MAX_LAG {
                 self.indexes = [self.indexes[1], (Instant::now(), status.last_index)];

@@ -87,7 +87,7 @@ impl Run {
             findings.push(all.clone());
             all.extend(faults.iter().filter(|it| it.1.contains(&now)).map(|it| it.0.clone()));
             Box::pin(notifier.step(&report(all), &receivers, now)).await;
-            sleep(INTERVAL).await;
+            tokio::time::sleep(INTERVAL).await;
         }
         let requests = std::mem::take(&mut *server.requests.lock());
         Self { requests, findings }

@@ -59,7 +59,7 @@ async fn accepted(fails_at: i64, arrives: bool) -> Vec<Value> {
             bodies.push(body);
             stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
             while !notifier.channels["chat"].is_ready() {
-                sleep(Duration::from_millis(1)).await;
+                tokio::time::sleep(Duration::from_millis(1)).await;
                 notifier.collect(now).await;
             }
         }

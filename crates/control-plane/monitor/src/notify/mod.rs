@@ -20,7 +20,7 @@ use quorate_health::receivers::{Receivers, SECRET};
 use quorate_health::{Finding, Health, Subject};
 use quorate_objects::time;
 use quorate_store::SharedStore;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::channel::Channel;
 pub use self::delivery::Sender;
@@ -45,7 +45,7 @@ pub async fn run(monitor: Arc<Monitor>, store: SharedStore, sender: Sender, data
         monitor.set_own_findings("notifications", notifier.findings(&receivers));
         announced.set(notifier.outages.ongoing.as_ref());
         file.update(&notifier.outages);
-        sleep(INTERVAL).await;
+        quorate_host::tick(INTERVAL).await;
     }
 }
 

@@ -100,7 +100,7 @@ impl ApiAddressHealth {
                 && self.registry.cache().synced()
                 && tls.current().info().is_some_and(|info| info.hosts.contains(&host));
             *self.passed_at.lock() = passed.then(Instant::now);
-            sleep(PROBE_INTERVAL).await;
+            quorate_host::tick(PROBE_INTERVAL).await;
         }
     }
 

@@ -17,7 +17,7 @@ use quorate_objects::own::cluster_config::{ClusterConfig, IssuerKeys, KIND, NAME
 use quorate_oidc::{Discovery, Issuer, Key, discovery_url, https_url, parse_key_set};
 use quorate_registry::remote::{Destination, Target};
 use quorate_registry::{Consistency, RegistryError, WriteOptions};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{Issuers, issuers};
 
@@ -90,7 +90,7 @@ impl Issuers {
                 biased;
                 Some(()) = running.next() => {}
                 () = self.wake.notified() => {}
-                () = sleep(TICK) => {}
+                () = quorate_host::tick(TICK) => {}
             }
             if self.registry.has_caught_up() {
                 running.extend(self.begin_due().into_iter().map(|it| Box::pin(self.update(it))));
