@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use quorate_client::Client;
-use quorate_client::v1::{MachineLoss, WhatIfRequest};
+use quorate_client::v1::{Finding, MachineLoss, VerdictRequest, WhatIfRequest};
+use quorate_health::applications::codes::WORKLOAD_STARTING;
 use quorate_objects::duration;
 use quorate_objects::own::operation::{self as spec, CLUSTER_NAMESPACE, Work};
 
@@ -60,6 +61,8 @@ impl Reboot {
                 eprint!("{}", forecast(machine, &loss));
             }
         }
+        let verdict = Box::pin(client.verdict(VerdictRequest { refresh: true })).await?;
+        eprint!("{}", not_forecast(&verdict.findings));
         if !self.yes {
             terminal::require_consent("Reboot?", "rebooted").await?;
         }
@@ -103,11 +106,32 @@ fn forecast(machine: &str, loss: &MachineLoss) -> String {
     format!("While {machine} is down, at worst:\n  {}\n", lines.join("\n  "))
 }
 
+/// A forecast counts only ready pods, but a reboot begins later, when more may be ready.
+fn not_forecast(findings: &[Finding]) -> String {
+    let starting = findings.iter().filter(|one| one.code == WORKLOAD_STARTING.name);
+    let line = |one: &Finding| {
+        format!("warning: {}, so this forecast leaves it out; it may stop too\n", one.cause)
+    };
+    starting.map(line).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_client::v1::LossFinding;
 
     use super::*;
+
+    #[test]
+    fn names_workloads_that_are_still_starting() {
+        let finding = |code: &str| Finding {
+            code: code.to_owned(),
+            cause: "Deployment shop/db has no ready pod yet".to_owned(),
+            ..Finding::default()
+        };
+        assert_eq!(not_forecast(&[finding("JobFailed")]), "");
+        let text = not_forecast(&[finding("WorkloadStarting")]);
+        assert!(text.starts_with("warning: Deployment shop/db has no ready pod yet, so"), "{text}");
+    }
 
     #[test]
     fn the_forecast_shows_what_stops_and_not_what_is_stored() {
