@@ -73,7 +73,8 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
 /// The features of an agent with this node address. A hollow node has no disk.
 fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
     let has = |one: &Feature| match one {
-        Feature::AddressCommands | Feature::FloatingAddresses => floating::is_supported(address),
+        Feature::AddressCommands => floating::is_supported(address) && floating::has_command(),
+        Feature::FloatingAddresses => floating::is_supported(address),
         Feature::Reboots => has_disk && quorate_host::runs_in_unit(AGENT_UNIT),
         Feature::BackupChecks
         | Feature::Faults
@@ -197,6 +198,8 @@ pub struct NodeProblems {
     /// Whether the agent runs a binary that has been replaced on disk.
     pub binary_replaced: bool,
     pub restic_missing: bool,
+    /// A change makes the agent report its features again.
+    pub has_address_command: bool,
     /// Describes the drill's fault that drains the node, while there is one.
     pub drain: Option<String>,
     /// The runtime's version, set only if it has changed since the agent started.

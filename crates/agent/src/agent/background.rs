@@ -111,8 +111,8 @@ async fn releasing_sandboxes<T>(cgroups: &PodCgroups, connect: impl Future<Outpu
     }
 }
 
-/// Periodically checks whether the agent's binary has been replaced and restic is installed, and
-/// lists the node's Docker Compose volumes.
+/// Periodically checks whether the agent's binary has been replaced, and whether restic and an address
+/// command are installed. Also lists the node's Docker Compose volumes.
 pub(crate) fn survey_machine(
     runtime: Arc<dyn Runtime>,
     out: mpsc::Sender<InternalEvent>,
@@ -126,6 +126,8 @@ pub(crate) fn survey_machine(
             let replaced = quorate_host::is_binary_replaced().unwrap_or(false);
             let _ = out.send(InternalEvent::BinaryReplaced(replaced)).await;
             let _ = out.send(InternalEvent::ResticMissing(!quorate_restic::is_installed())).await;
+            let has_command = quorate_network::floating::has_command();
+            let _ = out.send(InternalEvent::HasAddressCommand(has_command)).await;
             // On failure the last result is kept; `events` reports that the runtime is down.
             if let Ok(found) = runtime.compose_volumes().await {
                 let _ = out.send(InternalEvent::ComposeVolumes(found)).await;

@@ -16,6 +16,7 @@ pub(crate) enum InternalEvent {
     RuntimeVersion(String),
     BinaryReplaced(bool),
     ResticMissing(bool),
+    HasAddressCommand(bool),
     /// The Docker Compose volumes found on the node.
     ComposeVolumes(ComposeVolumes),
     /// All containers on the node, listed for orphan cleanup.

@@ -290,6 +290,7 @@ impl Agent {
             }
             InternalEvent::BinaryReplaced(replaced) => self.problems.binary_replaced = replaced,
             InternalEvent::ResticMissing(missing) => self.problems.restic_missing = missing,
+            InternalEvent::HasAddressCommand(has) => self.problems.has_address_command = has,
             InternalEvent::Drain(title) => self.problems.drain = title,
             InternalEvent::ComposeVolumes(found) => self.problems.compose_volumes = found,
             InternalEvent::Runtime(trouble) => {

@@ -30,22 +30,19 @@ install -m 755 "$1" /etc/quorate/address-commands/router
 "#;
 
 /// Installs the command `router`, which fails while the file `outage` exists.
-async fn install(cluster: &TestCluster, outage: &Path) -> Result<()> {
-    for node in ["n1", "n2"] {
-        let host = cluster.host(node)?;
-        let script = format!(
-            "#!/bin/sh\n[ ! -e '{}' ] || {{ echo rate limit exceeded; exit 1; }}\n\
-             exec nsenter --net=/proc/{}/ns/net ip route replace \"$1\" via {}\n",
-            outage.display(),
-            std::process::id(),
-            host.address()
-        );
-        let file = outage.with_file_name(node);
-        fs::write(&file, script)?;
-        let file = file.display().to_string();
-        host.run("sh", &["-ec", INSTALL, "sh", file.as_str()], &[], None).await?.ok()?;
-    }
-    Ok(())
+async fn install(cluster: &TestCluster, node: &str, outage: &Path) -> Result<()> {
+    let host = cluster.host(node)?;
+    let script = format!(
+        "#!/bin/sh\n[ ! -e '{}' ] || {{ echo rate limit exceeded; exit 1; }}\n\
+         exec nsenter --net=/proc/{}/ns/net ip route replace \"$1\" via {}\n",
+        outage.display(),
+        std::process::id(),
+        host.address()
+    );
+    let file = outage.with_file_name(node);
+    fs::write(&file, script)?;
+    let file = file.display().to_string();
+    host.run("sh", &["-ec", INSTALL, "sh", file.as_str()], &[], None).await?.ok().map(drop)
 }
 
 async fn set_pool(cluster: &TestCluster, ip: Ipv4Addr, cluster_id: &str) -> Result<()> {
@@ -94,21 +91,23 @@ async fn the_command_moves_the_providers_route(cluster: &TestCluster) -> Result<
     let outage = dir.path().join("outage");
     route(ip, nobody).await?;
     prepare(cluster).await?;
-    install(cluster, &outage).await?;
 
     let id = cluster.file()?.cluster_id;
     set_pool(cluster, ip, "the-original").await?;
     let ports = json!([{"port": PORT}]);
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "echo"}, "ports": ports});
     cluster.apply(&manifests::service("echo", spec)).await?;
+    status_has(cluster, &["no eligible node can run the pool's command"]).await?;
+    install(cluster, "n2", &outage).await?;
     status_has(cluster, &[format!("set clusterID to {id}").as_str()]).await?;
     ensure!(next_hop(ip).await? == nobody, "a copy has claimed the original's address");
 
     fs::write(&outage, "")?;
     set_pool(cluster, ip, &id).await?;
-    status_has(cluster, &["NodeServicesIncomplete", "rate limit exceeded"]).await?;
+    status_has(cluster, &["FloatingAddressNotClaimed", "rate limit exceeded"]).await?;
     fs::remove_file(&outage)?;
-    let first = claimed(cluster, ip, "").await?;
+    let first = claimed(cluster, ip, "n1").await?;
+    install(cluster, "n1", &outage).await?;
 
     cluster.fail_over().await?;
     let old = cluster.host(&first)?;

@@ -320,8 +320,9 @@ impl<'a> Planner<'a> {
         let message = "no ready node can announce the address; that takes an up-to-date agent that runs \
                        as root on a LAN address and, with externalTrafficPolicy Local, an endpoint";
         let problem = if could_announce {
-            let message = "no eligible node's agent can run the pool's command; upgrade the agents";
-            Problem::new("AgentsTooOld", message)
+            let message = "no eligible node can run the pool's command; install it in \
+                           /etc/quorate/address-commands, and upgrade agents of 0.4";
+            Problem::new("CommandMissing", message)
         } else {
             Problem::new(NO_NODES, message)
         };

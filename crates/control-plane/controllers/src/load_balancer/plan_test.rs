@@ -147,7 +147,7 @@ fn a_command_needs_an_agent_that_runs_it() {
         condition(&cluster.services[0], ADDRESS_COMMAND).map(|it| it.message.clone())
     };
     cluster.pool.as_mut().unwrap().as_mut().unwrap().command = AddressCommand::new("claim", "c1");
-    assert_eq!(cluster.step(), ["10 n1 AgentsTooOld"]);
+    assert_eq!(cluster.step(), ["10 n1 CommandMissing"]);
     upgrade(&mut cluster, 1);
     assert_eq!(cluster.step(), ["10 n2 FloatingAddress"]);
     assert_eq!(recorded(&cluster).unwrap(), "command=claim clusterID=c1 node=n2 readyNodes=1");

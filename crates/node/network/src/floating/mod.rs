@@ -68,6 +68,12 @@ pub fn is_supported(node_address: IpAddr) -> bool {
     node_address.is_ipv4() && !node_address.is_loopback() && is_root()
 }
 
+/// Whether this machine has an address command. Without one it is not given an address that needs one.
+#[must_use]
+pub fn has_command() -> bool {
+    program::Programs::default().has_any()
+}
+
 /// Whether the effective user is root. Unlike `geteuid`, this hides the real user from a simulated agent.
 fn is_root() -> bool {
     let status = quorate_host::system_file("/proc/self/status");

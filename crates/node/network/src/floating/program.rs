@@ -57,8 +57,8 @@ impl Default for Programs {
 
 impl Programs {
     /// Checks from the top down, so that nobody else can replace what has been checked.
-    fn find(&self, command: &AddressCommand) -> Result<PathBuf, ProgramError> {
-        let program = self.root.join(DIRECTORY).join(command.name());
+    fn find(&self, name: impl AsRef<Path>) -> Result<PathBuf, ProgramError> {
+        let program = self.root.join(DIRECTORY).join(name);
         let paths: Vec<&Path> =
             program.ancestors().take_while(|path| path.starts_with(&self.root)).collect();
         for path in paths.into_iter().rev() {
@@ -75,9 +75,15 @@ impl Programs {
         Ok(program)
     }
 
+    /// Whether a command is installed that this node would run.
+    pub fn has_any(&self) -> bool {
+        let mut entries = fs::read_dir(self.root.join(DIRECTORY)).into_iter().flatten().flatten();
+        entries.any(|entry| self.find(entry.file_name()).is_ok())
+    }
+
     /// Runs the command for `ip`. Dropping the future kills it, with its children.
     pub async fn run(&self, command: &AddressCommand, ip: Ipv4Addr) -> Result<(), ProgramError> {
-        let program = self.find(command)?;
+        let program = self.find(command.name())?;
         let started = Instant::now();
         // `timeout` also ends the command of an agent that is frozen or was killed.
         let mut child = Command::new("timeout")

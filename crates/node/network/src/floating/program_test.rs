@@ -37,10 +37,21 @@ async fn passes_only_the_address() {
     assert_eq!(fs::read_to_string(dir.path().join("seen")).unwrap(), "1 192.0.2.9\n");
 }
 
+#[test]
+fn only_a_usable_file_counts_as_installed() {
+    let (_dir, programs) = install("true");
+    assert!(programs.has_any());
+    let file = programs.find("claim").unwrap();
+    fs::write(&file, "").unwrap();
+    assert!(!programs.has_any());
+    fs::remove_dir_all(file.parent().unwrap()).unwrap();
+    assert!(!programs.has_any());
+}
+
 #[tokio::test]
 async fn refuses_what_others_can_write() {
     let (dir, mut programs) = install("touch ran");
-    let file = programs.find(&command()).unwrap();
+    let file = programs.find("claim").unwrap();
     for path in file.ancestors().take(5) {
         for mode in [0o775, 0o757] {
             chmod(path, mode);
@@ -63,7 +74,7 @@ async fn refuses_what_others_can_write() {
 #[tokio::test]
 async fn an_empty_file_is_no_success() {
     let (_dir, programs) = install("true");
-    fs::write(programs.find(&command()).unwrap(), "").unwrap();
+    fs::write(programs.find("claim").unwrap(), "").unwrap();
     assert!(error(&programs).await.contains("is empty"));
 }
 

@@ -72,16 +72,17 @@ impl Provider {
             requests.into_iter().partition(|(_, request)| request.command.cluster() == cluster);
         schedule.update(own, has_leader, Instant::now());
         let refused = foreign.into_keys().map(|ip| {
-            let why = format!(
-                "the pool is that of another cluster. If this one replaces it, set clusterID to \
-                 {cluster} in ConfigMap kube-system/load-balancer-pool"
-            );
-            (ip, why)
+            format!(
+                "floating address {ip} is not announced: the pool is that of another cluster. If \
+                 this one replaces it, set clusterID to {cluster} in ConfigMap \
+                 kube-system/load-balancer-pool"
+            )
         });
-        let errors = refused.chain(schedule.errors()).take(MAX_PROBLEMS);
-        let problems: Vec<String> = errors
-            .map(|(ip, why)| format!("floating address {ip} is not claimed: {why}"))
-            .collect();
+        // The health rules know a failed claim by these words.
+        let failed = schedule
+            .errors()
+            .map(|(ip, why)| format!("floating address {ip} is not claimed: {why}"));
+        let problems: Vec<String> = failed.chain(refused).take(MAX_PROBLEMS).collect();
         for problem in problems.iter().filter(|p| !self.problems.borrow().contains(p)) {
             warn!(error = problem, "failed to claim a floating address");
         }

@@ -25,8 +25,14 @@ define_codes! {
 
     NODE_SERVICES_INCOMPLETE("NodeServicesIncomplete", Warning) {
         meaning: "A node cannot serve some Services, for example because a port is taken.",
-        remedy: "see `quorate describe node`, and change the Service, free its port or repair \
-                 the pool's address command",
+        remedy: "see `quorate describe node`, and change the Service or free its port",
+    }
+
+    FLOATING_ADDRESS_NOT_CLAIMED("FloatingAddressNotClaimed", Critical) {
+        meaning: "The address command fails on the node that announces a floating address. The \
+                  provider may route the address elsewhere, and a failover may not move it.",
+        remedy: "repair the command on that node, or move the address with `quorate label node \
+                 NAME node.kubernetes.io/exclude-from-external-load-balancers=`",
     }
 
     NODE_DEVICES_FAILING("NodeDevicesFailing", Warning) {

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use quorate_objects::{node, pod_network};
 
 use super::codes::{
-    NETWORK_ENCRYPTION_UNFINISHED, NODE_DEVICES_FAILING, NODE_LIMITED, NODE_NETWORK_FAILING,
-    NODE_SERVICES_INCOMPLETE,
+    FLOATING_ADDRESS_NOT_CLAIMED, NETWORK_ENCRYPTION_UNFINISHED, NODE_DEVICES_FAILING,
+    NODE_LIMITED, NODE_NETWORK_FAILING, NODE_SERVICES_INCOMPLETE,
 };
 use crate::control_plane::codes::BINARY_REPLACED;
 use crate::model::{Code, Finding, Subject};
@@ -95,6 +95,7 @@ fn judge(
             let code = match (affects_node(message(one)), limited) {
                 (true, false) => &NODE_NETWORK_FAILING,
                 (true, true) => &NODE_LIMITED,
+                (false, _) if fails_to_claim(message(one)) => &FLOATING_ADDRESS_NOT_CLAIMED,
                 (false, _) => &NODE_SERVICES_INCOMPLETE,
             };
             (code, "not all Services are served".to_owned())
@@ -111,6 +112,12 @@ fn judge(
         _ => return None,
     };
     Some((code, format!("{summary}: {}", message(one))))
+}
+
+/// Whether a `ServicesServed` message has a failure of an address command.
+fn fails_to_claim(text: &str) -> bool {
+    let mut addresses = text.split("; ").filter_map(|part| part.strip_prefix("floating address "));
+    addresses.any(|part| part.contains(" is not claimed: "))
 }
 
 /// Whether a `ServicesServed` message has a failure of the node itself, not only of single Services.

@@ -38,7 +38,9 @@ fn old_agent_is_named_with_its_remedy() {
 fn each_condition_has_its_code() {
     let unchecked = [HEALTHY, "Unknown", "NotChecked", "not root"];
     let dns = ["ServicesServed", "False", "", "failed to start the DNS server: no memory"];
+    let unclaimed = "Service a/b is not served; floating address 192.0.2.9 is not claimed: 401";
     for (condition, wanted) in [
+        (["ServicesServed", "False", "", unclaimed], "FloatingAddressNotClaimed"),
         ([HEALTHY, "True", "", ""], ""),
         ([HEALTHY, "Unknown", "Checking", ""], ""),
         ([HEALTHY, "False", "DNSUnreachable", "fix it"], "NodeNetworkFailing"),
