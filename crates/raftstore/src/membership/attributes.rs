@@ -53,7 +53,7 @@ pub(crate) fn configured(options: &Options) -> pb::Member {
 /// Background task that keeps this member's attributes in the membership equal to `own`.
 pub(crate) async fn publish(store: Arc<RaftStore>, own: pb::Member) {
     let own = pb::Member { id: store.id, ..own };
-    let mut server = store.raft.server_metrics();
+    let mut server = store.server.clone();
     loop {
         let stored = Arc::clone(&server.borrow_and_update().membership_config);
         if stored.membership().get_node(&store.id).is_some_and(|old| merge(old, &own) != **old) {

@@ -52,7 +52,7 @@ pub(crate) async fn establish(store: Arc<RaftStore>) {
 pub(crate) async fn record(store: Arc<RaftStore>) {
     let mut doubt = store.guard.doubt.clone();
     let mut cluster = store.state.machine.watch_cluster();
-    let mut server = store.raft.server_metrics();
+    let mut server = store.server.clone();
     loop {
         let stored = store.identity.lock().clone();
         let info = *cluster.borrow_and_update();

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use super::suspicion::SuspicionTimeout;
 use super::{Peer, Peers, beacon};
 use crate::raft::read_state::read_state;
+use crate::raft::server_changes::ServerChanges;
 use crate::raft::types::{Membership, ServerMetrics, TypeConfig, Vote};
 use crate::raft::{Raft, codec, latest_membership, running_clock};
 use crate::reads::quorum::is_quorum;
@@ -59,6 +60,7 @@ type Followers = Vec<(MemberId, pb::StateReply)>;
 /// The task that monitors the current leader.
 pub(crate) struct FailureDetector {
     pub raft: Raft,
+    pub server: ServerChanges,
     pub peers: Arc<Peers>,
     pub state: Arc<State>,
     pub guard: VoteGuard,
@@ -70,7 +72,7 @@ pub(crate) struct FailureDetector {
 impl FailureDetector {
     /// Runs until `cancel`.
     pub(crate) async fn run(self, cancel: CancellationToken) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server.clone();
         loop {
             let (vote, leader) = {
                 let metrics = metrics.borrow_and_update();

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::raft::Raft;
+use crate::raft::server_changes::ServerChanges;
 use crate::raft::types::{MemberInfo, Membership, ServerMetrics};
 use crate::state::{Applied, State};
 
@@ -91,6 +92,7 @@ pub(crate) async fn replaced(raft: &Raft, leader: MemberId) {
 /// Publishes [`Leadership`] until `cancel`.
 pub(crate) struct LeadershipTask {
     pub raft: Raft,
+    pub server: ServerChanges,
     pub state: Arc<State>,
     pub sender: Arc<watch::Sender<Leadership>>,
     /// A leader that no quorum has acknowledged for this long is not ready. openraft does not make
@@ -100,7 +102,7 @@ pub(crate) struct LeadershipTask {
 
 impl LeadershipTask {
     pub(crate) async fn run(self, cancel: CancellationToken) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.server.clone();
         let mut applied = self.state.applied();
         let mut seen = None;
         let mut tick = tokio::time::interval(self.quorum_timeout / 4);

@@ -6,6 +6,7 @@ pub(crate) mod leadership;
 pub(crate) mod read_state;
 pub(crate) mod running_clock;
 mod runtime;
+pub(crate) mod server_changes;
 pub(crate) mod timers;
 pub(crate) mod types;
 

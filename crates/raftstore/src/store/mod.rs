@@ -41,6 +41,7 @@ use crate::peer::query::QueryHandler;
 use crate::peer::suspicion::SuspicionTimeout;
 use crate::peer::{Peer, Peers};
 use crate::raft::leadership::{self, LeaderRetry};
+use crate::raft::server_changes::ServerChanges;
 use crate::raft::types::MemberNode;
 use crate::raft::{Raft, latest_membership};
 use crate::reads::ReadIndex;
@@ -62,6 +63,7 @@ pub struct RaftStore {
     pub(crate) data_dir: PathBuf,
     pub(crate) request_timeout: Duration,
     pub(crate) raft: Raft,
+    pub(crate) server: ServerChanges,
     pub(crate) log: LogReader,
     pub(crate) state: Arc<State>,
     pub(crate) peers: Arc<Peers>,

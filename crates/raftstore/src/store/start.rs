@@ -33,8 +33,8 @@ use crate::peer::query::QueryHandler;
 use crate::peer::server::{self, Handlers};
 use crate::peer::suspicion::SuspicionTimeout;
 use crate::raft::leadership::LeadershipTask;
-use crate::raft::running_clock;
 use crate::raft::types::MemberNode;
+use crate::raft::{running_clock, server_changes};
 use crate::reads::ReadIndex;
 use crate::recovery::repair::inspect::Findings;
 use crate::recovery::repair::{alarm, compare, doubt, quarantine, scrub, vote_guard};
@@ -133,6 +133,7 @@ impl RaftStore {
             data_dir: options.data_dir.clone(),
             request_timeout: options.request_timeout,
             forwarder: LeaderForwarder::new(&raft, &state, options, cancel.clone()),
+            server: server_changes::follow(&raft),
             raft,
             revision: state.machine.hub().applied(),
             state,
@@ -213,6 +214,7 @@ impl RaftStore {
         // If this task dies, a failed leader is still detected by the election timeout.
         let watch = FailureDetector {
             raft: self.raft.clone(),
+            server: self.server.clone(),
             peers: Arc::clone(&self.peers),
             state: Arc::clone(&self.state),
             guard: self.guard.clone(),
@@ -224,6 +226,7 @@ impl RaftStore {
         // This task exits early only if Raft stops, which is fatal.
         let leadership = LeadershipTask {
             raft: self.raft.clone(),
+            server: self.server.clone(),
             state: Arc::clone(&self.state),
             sender: Arc::clone(&self.leadership),
             quorum_timeout: election * 4,
@@ -277,11 +280,10 @@ impl RaftStore {
 
     /// Spawns a task that signals a fatal error if RaftCore exits unexpectedly.
     fn spawn_raft_watch(&self) {
-        let (mut server, metrics) = (self.raft.server_metrics(), self.raft.metrics());
+        let (mut server, metrics) = (self.server.clone(), self.raft.metrics());
         let (fatal, cancel) = (self.fatal.clone(), self.cancel.clone());
         self.tasks.spawn(async move {
-            // Watch the server metrics: their sender is dropped with RaftCore, and unlike the full
-            // metrics they rarely change.
+            // These end with RaftCore, and unlike the full metrics they rarely change.
             let ended = async { while server.changed().await.is_ok() {} };
             tokio::select! {
                 () = cancel.cancelled() => return,

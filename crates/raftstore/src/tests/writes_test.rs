@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
@@ -31,6 +33,21 @@ async fn leadership_transfer_fences_old_leader() {
     assert_eq!(cluster.store(old).propose(fenced).await, Err(StoreError::Fenced(new_term)));
     holds("the old leader knows", || cluster.store(old).leadership().borrow().ready.is_none())
         .await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_are_no_server_changes() {
+    let cluster = Cluster::start(|_| {}).await;
+    let (leader, _) = cluster.leader().await;
+    let follower = cluster.store(cluster.other_than(leader));
+    let (mut server, mut changes) = (follower.server.clone(), 0);
+    for _ in 0..40 {
+        follower.txn(TxnRequest::put("k", "v")).await.unwrap();
+        changes += usize::from(server.changed().now_or_never().is_some());
+    }
+    // The first membership may still be arriving.
+    assert!(changes < 10, "{changes}");
     cluster.stop().await;
 }
 
