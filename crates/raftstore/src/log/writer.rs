@@ -22,6 +22,8 @@ use crate::raft::types::{LogId, TypeConfig, Vote};
 /// Size in bytes at which a batch is full.
 const BATCH_BYTES: usize = 4 << 20;
 const BATCH_JOBS: usize = 1024;
+/// Enough for an entry's key and lengths, or for the batch's header and the commit index.
+const RECORD_OVERHEAD: usize = 64;
 
 /// Delay between acknowledgement and write under [`Defect::EarlyAcknowledgement`].
 const DEFECT_DELAY: std::time::Duration = std::time::Duration::from_millis(150);
@@ -45,6 +47,15 @@ pub(super) enum Change {
     Purge(LogId),
     /// Give up the entries in doubt after this one.
     LowerDoubt(Option<LogId>),
+}
+
+impl Change {
+    /// The bytes of a batch with this change. A batch that has to grow copies its entries again.
+    fn size(&self) -> usize {
+        let Self::Append { entries, .. } = self else { return RECORD_OVERHEAD };
+        entries.iter().map(|(_, entry)| entry.len() + RECORD_OVERHEAD).sum::<usize>()
+            + RECORD_OVERHEAD
+    }
 }
 
 pub(super) struct Writer {
@@ -77,7 +88,7 @@ impl Writer {
     pub(super) fn run(mut self, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal) {
         let (shared, mut group) = (Arc::clone(&self.shared), Vec::new());
         while let Some(first) = quorate_host::blocking_recv(&mut jobs) {
-            let mut batch = WriteBatch::default();
+            let mut batch = WriteBatch::with_capacity_bytes(first.change.size());
             self.put(&first.change, &mut batch);
             group.push(first);
             while group.len() < BATCH_JOBS && batch.size_in_bytes() < BATCH_BYTES {
