@@ -229,17 +229,20 @@ async fn start_container(
     let (shared, pod) = (context.clone(), dns::with_own_names(pod, &values.pod_ip, &services));
     let (role, attempt, failures) = (params.role, params.attempt, params.failures);
     let sandbox = params.sandbox.to_owned();
-    // This writes the volumes, and so blocks on disk I/O.
-    let resolved = quorate_host::spawn_blocking(move || {
+    let resolve = move || {
         let lookup = shared.lookup();
         let params = CreateParams { role, attempt, failures, sandbox: &sandbox, inherited };
         let folder = shared.data_dir.as_deref();
         let volumes = folder.map(|folder| VolumeInputs { folder, claimed, tokens, dns_server });
         resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)
-    });
+    };
+    // This writes the volumes, and so blocks on disk I/O. A hollow node has no disk.
+    let resolved = match context.data_dir {
+        Some(_) => quorate_host::spawn_blocking(resolve).await,
+        None => Ok(resolve()),
+    };
     let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
     let mut spec = resolved
-        .await
         .map_err(|e| config_error(format!("failed to prepare the container: {e}")))?
         .map_err(|e| StepError::failed(CONFIG_ERROR, e))?;
     spec.local_image = local_image;
