@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the release profile, without fault injection or the simulator's features, and runs one benchmark.
+# Runs one benchmark on the package's binary, which it builds unless QUORATE_BIN names another. Needs amd64 Linux.
 #
 #   bench.sh store|control-plane|small|fleet|network|node [OPTION...]
 set -euo pipefail
@@ -15,9 +15,15 @@ case $name in
     *) echo "bench.sh: NAME must be one of: store control-plane small fleet network node" >&2 && exit 2 ;;
 esac || exit
 [[ ! $name =~ store|control-plane|small ]] || tools/install/debian.sh etcd
-QUORATE_FAULT_INJECTION=0 deploy/cargo.sh build --workspace --exclude quorate-simulator --release --bin quorate --bin quorate-bench
+if [ -z "${QUORATE_BIN:-}" ]; then
+    deploy/package/compile.sh "$CARGO_TARGET_DIR/binaries" linux-amd64
+    export QUORATE_BIN=$CARGO_TARGET_DIR/binaries/linux-amd64/quorate
+fi
+# With the package's crates selected, the dependencies have the same features, and are not built again.
+target=x86_64-unknown-linux-gnu
+tools/install/cross.sh build --locked --release --target $target -p quorate -p quorate-workstation -p quorate-tools --bin quorate-bench
 
-bench() { "$CARGO_TARGET_DIR/release/quorate-bench" "$@" "${options[@]}"; }
+bench() { "$CARGO_TARGET_DIR/cross/$target/release/quorate-bench" "$@" "${options[@]}"; }
 small_cluster() { bench control-plane --only kubernetes,quorate --nodes 3 --pods 100 --clients 4 "$@"; }
 
 case $name in
