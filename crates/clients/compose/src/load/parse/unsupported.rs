@@ -100,8 +100,8 @@ pub const SERVICE: &[Unsupported] = &[
     ignored(&["pids_limit"], NO_PIDS, REMOVE).unless(&["-1", "0"]),
     ignored(
         &["ulimits"],
-        "containers get the limits of the node's Docker daemon",
-        "set `default-ulimits` in daemon.json on the nodes",
+        "containers get 1,048,576 open files, and Docker's other limits",
+        "for the others, set `default-ulimits` in daemon.json on the nodes",
     ),
     ignored(
         &["logging"],

@@ -253,7 +253,7 @@ pub static TABLE: &[Type] = &[
         rule("mountPropagation", Set, Conditional,
             "needs a source on a shared mount; a slave mount is enough for HostToContainer"),
         rule("subPath subPathExpr", Set, Conditional,
-            "not on nfs or driver volumes; on a volume that another container can write to, the \
+            "on nfs and driver volumes, and on those that another container can write to, the \
              agent must be able to mount"),
     ]),
     entry("VolumeProjection", "configMap downwardAPI secret serviceAccountToken", &[
