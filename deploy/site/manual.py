@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The manual's sources. `manual.py check` checks links, the index and the guides' length."""
+"""The manual's sources. `manual.py check` checks links, the index and the length."""
 
 from __future__ import annotations
 
@@ -16,6 +16,9 @@ ROOT = Path(__file__).resolve().parents[2]
 INDEX = Path("docs/README.md")
 # For docs/*.md together, as `wc -w` counts.
 MAX_GUIDE_WORDS = 25_000
+# For all pages that are not generated.
+MAX_WORDS = 70_000
+GENERATED = "<!-- Generated from the binary"
 
 FENCED = r"^ *```(?s:.*?)^ *```"
 # Also matches code, without a target, so that nothing in it is taken for a link.
@@ -91,6 +94,9 @@ def problems() -> Iterator[str]:
     words = sum(len(read(page).split()) for page in pages if page.parent == INDEX.parent)
     if words > MAX_GUIDE_WORDS:
         yield f"docs/*.md: {words} words exceed {MAX_GUIDE_WORDS}; move exact rules to docs/reference/"
+    words = sum(len(text.split()) for text in map(read, pages) if GENERATED not in text)
+    if words > MAX_WORDS:
+        yield f"docs/: {words} words exceed {MAX_WORDS}; state each rule once"
 
 
 if __name__ == "__main__":
