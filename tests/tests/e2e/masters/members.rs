@@ -14,6 +14,7 @@ use quorate_test_programs::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::{Output, has};
 use quorate_testkit::{TestCluster, wait_for};
+use serde_json::json;
 use tokio::process::{Child, Command};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -297,7 +298,7 @@ async fn a_master_on_a_machine_of_its_own(cluster: &TestCluster) -> Result<()> {
     let id = ("production", masters.as_str());
     let mut p1 = Master::start(cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
     let url = place.client_url().replace("http:", "https:");
-    let file = serde_json::json!({"masters": [{"name": "p1", "url": url}]});
+    let file = json!({"masters": [{"name": "p1", "url": url}]});
     std::fs::write(admin.join("cluster.json"), file.to_string())?;
     wait_for("its status", WAIT_TIMEOUT, async || {
         let status = cluster.ok(&["--cluster", &dir, "status"]).await?;
@@ -320,9 +321,27 @@ async fn a_master_on_a_machine_of_its_own(cluster: &TestCluster) -> Result<()> {
 async fn at(cluster: &TestCluster, master: &Master, args: &[&str]) -> Result<Output> {
     let dir = master.log.with_extension("admin");
     std::fs::create_dir_all(&dir)?;
-    let file = serde_json::json!({"masters": [{"name": "m1", "url": master.url}]});
+    let file = json!({"masters": [{"name": "m1", "url": master.url}]});
     std::fs::write(dir.join("cluster.json"), file.to_string())?;
     cluster.quorate(&[&["--cluster", &dir.display().to_string()], args].concat()).await
+}
+
+/// What `fixtures/record.sh` stores, apart from the Release.
+async fn has_every_own_kind(cluster: &TestCluster, master: &Master) -> Result<()> {
+    for (kind, namespace, field, expected) in [
+        ("certificates", "default", "/status/hosts/0", json!("kept.example.com")),
+        ("clusterconfigs", "default", "/spec/keepSecretsOnNodes", json!(true)),
+        ("faults", "default", "/status/type", json!("pause-pod")),
+        ("images", "default", "/status/image/tags/0", json!("quorate-fixture:1")),
+        ("operations", "kube-system", "/spec/machines/0", json!("missing")),
+        ("volumebackups", "default", "/status/backups/0/bytes", json!(3)),
+    ] {
+        let get = ["get", kind, "-n", namespace, "-o", "json"];
+        let list = at(cluster, master, &get).await?.json()?;
+        let mut items = list["items"].as_array().context("a list")?.iter();
+        ensure!(items.any(|item| item.pointer(field) == Some(&expected)), "{field}: {list}");
+    }
+    Ok(())
 }
 
 async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) -> Result<()> {
@@ -341,7 +360,9 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
         let place = MasterSpec::find()?;
         let (masters, restored) = (place.entry("m1"), dir.join("restored").display().to_string());
         let snapshot = format!("{fixture}/cluster.snapshot");
-        let of = ["--name", "m1", "--cluster-id", "fixture", "--initial-masters", &masters];
+        let id = std::fs::read_to_string(format!("{fixture}/cluster-id"));
+        let id = id.as_deref().map_or("fixture", str::trim);
+        let of = ["--name", "m1", "--cluster-id", id, "--initial-masters", &masters];
         let key = format!("{fixture}/encryption.key");
         let keys = if version >= 3 { vec!["--encryption-key-file", &key] } else { Vec::new() };
         let restore = ["snapshot", "restore", &snapshot, "--data-dir", &restored];
@@ -349,8 +370,7 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
         cluster.ok(&restore).await?;
 
         for data in [dir.join("m1"), dir.join("restored")] {
-            let mut master =
-                Master::start(cluster, ("m1", &place), ("fixture", &masters), &data, &keys)?;
+            let mut master = Master::start(cluster, ("m1", &place), (id, &masters), &data, &keys)?;
             ensure!(
                 master.get("kept").await? == "second" && master.get("deleted").await?.is_empty()
             );
@@ -368,12 +388,13 @@ async fn the_data_of_every_version_opens_at_the_newest(cluster: &TestCluster) ->
                 ensure!(release["status"]["number"] == 1, "{release}");
             }
             if version >= 5 {
-                let get = ["get", "clusterconfig", "cluster", "-o", "json"];
-                let config = at(cluster, &master, &get).await?.json()?;
-                ensure!(config["spec"]["keepSecretsOnNodes"] == true, "{config}");
-                let get = ["get", "operation", "kept", "-n", "kube-system", "-o", "json"];
-                let reboot = at(cluster, &master, &get).await?.json()?;
-                ensure!(reboot["spec"]["machines"][0] == "missing", "{reboot}");
+                has_every_own_kind(cluster, &master).await?;
+            }
+            // A restore founds a cluster with the masters that it is given.
+            if version >= 5 && data.ends_with("m1") {
+                let members = at(cluster, &master, &["members", "list", "-o", "json"]).await?;
+                let standby = &members.json()?[1];
+                ensure!(standby["standby"] == true && standby["zone"] == "b", "{standby}");
             }
             let current = at(cluster, &master, &["version", "-o", "json"]).await?.json()?;
             ensure!(current["clusterVersion"] == version.max(4), "{current}");
@@ -409,10 +430,12 @@ async fn a_full_store_is_emptied_and_compacted(cluster: &TestCluster) -> Result<
         let mut noise = vec![0; 450_000];
         std::fs::File::open("/dev/urandom")?.read_exact(&mut noise)?;
         let text: String = noise.iter().map(|byte| char::from(b'0' + byte % 64)).collect();
-        let large = serde_json::json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": text, "b": text},
+        let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": text, "b": text},
             "metadata": {"name": format!("c{number}"), "namespace": "large"}});
         std::fs::write(&file, large.to_string())?;
-        at(cluster, &master, &["create", "-f", &file.display().to_string()]).await?.fails_with(&["no space"])
+        at(cluster, &master, &["create", "-f", &file.display().to_string()])
+            .await?
+            .fails_with(&["no space"])
     })
     .await?;
     let refused = at(cluster, &master, &["create", "namespace", "room"])
