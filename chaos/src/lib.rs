@@ -23,3 +23,4 @@ pub mod run;
 mod soak;
 pub mod target;
 pub mod workload;
+mod yaml;

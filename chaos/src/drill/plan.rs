@@ -396,10 +396,7 @@ impl DrillPlan {
     }
 
     pub fn parse(text: &str) -> Result<Self> {
-        // This reader bounds nesting and aliases, and rejects duplicate keys.
-        quorate_yaml::documents(text, quorate_yaml::Dialect::Compose)
-            .try_for_each(|it| it.map(drop))?;
-        let plan: Self = serde_yaml_ng::from_str(text)?;
+        let plan: Self = crate::yaml::read(text)?;
         ensure!(
             (1..=MAX_PROBES).contains(&plan.probes.len()),
             "probes: give between 1 and {MAX_PROBES}"

@@ -26,6 +26,21 @@ fn amounts_and_durations_take_their_usual_forms() {
 }
 
 #[test]
+fn a_scalar_takes_the_type_of_its_field() {
+    let probes = "[{name: 1, command: [sleep, 1.10, true]}, {name: b, http: {service: web, port: 80, headers: }}]";
+    let text = format!("target:\nprobes: {probes}\nsteps: [{STEP}]\n");
+    let plan = DrillPlan::parse(&text).unwrap();
+    assert_eq!(plan.probes[0].command.as_deref().unwrap(), ["sleep", "1.10", "true"]);
+    assert_eq!(plan.probes[1].service(), Some(("web", Some(80))));
+
+    let refusal = |text: &str| DrillPlan::parse(text).unwrap_err().to_string();
+    let error = refusal(&text.replace("80", "70000"));
+    assert!(error.starts_with("probes[1].http.port: ") && error.ends_with("at line 2"), "{error}");
+    assert!(refusal(&format!("{text}---\n{text}")).contains("several documents"));
+    assert!(refusal("# nothing").contains("empty"));
+}
+
+#[test]
 fn a_compose_service_becomes_a_selector() {
     let workload = Workload {
         project: Some("my_shop".into()),

@@ -158,9 +158,8 @@ impl Plan {
     }
 
     pub fn parse(text: &str) -> Result<Self> {
-        // By way of JSON: YAML's own form of enums is a tag, which nobody expects.
-        let value: serde_json::Value = serde_yaml_ng::from_str(text).context("not valid YAML")?;
-        let plan: Self = serde_json::from_value(value)?;
+        // By way of JSON, in which an enum is a map with one key.
+        let plan: Self = serde_json::from_value(crate::yaml::document(text)?.to_json())?;
         ensure!(!plan.steps.is_empty(), "steps: at least one step is required");
         plan.steps.iter().try_for_each(Step::check)?;
         if plan.needs().contains(&Capability::Machines) {

@@ -30,7 +30,7 @@ fn the_same_seed_makes_the_same_plan_and_another_another() {
 #[test]
 fn a_plan_is_written_as_it_is_read() {
     let plan = Plan::random(7, 200, &everything());
-    let yaml = serde_yaml_ng::to_string(&serde_json::to_value(&plan).expect("JSON")).expect("YAML");
+    let yaml = quorate_yaml::to_string(&serde_json::to_value(&plan).expect("JSON")).expect("YAML");
     assert_eq!(Plan::parse(&yaml).expect("a plan"), plan);
 }
 
@@ -133,7 +133,7 @@ fn operators_faults_are_drawn_alone_and_only_on_request() {
     let mut capabilities = everything();
     capabilities.insert(Capability::Operators);
     let plan = Plan::random(7, 500, &capabilities);
-    let yaml = serde_yaml_ng::to_string(&serde_json::to_value(&plan).expect("JSON")).expect("YAML");
+    let yaml = quorate_yaml::to_string(&serde_json::to_value(&plan).expect("JSON")).expect("YAML");
     assert_eq!(Plan::parse(&yaml).expect("a valid plan"), plan);
     for fault in [
         "empty-disk",

@@ -171,7 +171,7 @@ impl Report {
         self.write_results(dir)?;
         write_file(dir, "evidence.json", serde_json::to_vec(evidence)?)?;
         let plan = serde_json::to_value(&self.plan)?;
-        write_file(dir, "plan.yaml", serde_yaml_ng::to_string(&plan)?)
+        write_file(dir, "plan.yaml", quorate_yaml::to_string(&plan)?)
     }
 
     /// Writes the report's three forms into `dir`.
