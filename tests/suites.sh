@@ -91,7 +91,7 @@ suite_outages() { ignored install::reboot::; chaos outages --scenario outages --
 suite_chaos-encrypted() { use_wireguard; on_package chaos encrypted --scenario network --nodes 2 --seed 5 --encrypt-traffic; }
 suite_fuzz() { fuzz/run "$@"; }
 suite_cargo-install() { tools/install/deps.sh; tests/dist/cargo-install.sh; }
-suite_advisories() { "$(tools/install/get.sh cargo-deny)" check advisories; }
+suite_advisories() { "$(tools/install/get.sh cargo-deny)" "$@" check advisories; } # [--offline]
 suite_packaging() { tools/install/deps.sh --dist; "$(tools/install/get.sh actionlint)"; tests/dist/packaging.sh; }
 
 # The unit tests that give generated rules to nft, with the oldest and the newest that are supported.
