@@ -91,7 +91,7 @@ services:
     <<: *common
     environment: {DB: "http://app:$password@db/"}
     ports: ["8081:80"]
-    command: [busybox, sh, -c, 'until busybox wget -T 2 -O /index.html \$\$DB; do busybox sleep 1; done; exec busybox httpd -f -h /']
+    command: [busybox, sh, -c, 'until busybox timeout 2 busybox wget -O /index.html \$\$DB; do busybox sleep 1; done; exec busybox httpd -f -h /']
   files:
     <<: *common
     secrets: [key]
