@@ -326,10 +326,7 @@ impl ClusterService {
             ..v1::StatusResponse::default()
         };
         response.alarms.extend(s.disk_stalled.then(|| "DISK_STALLED".to_owned()));
-        // NOSPACE already says so.
-        if s.disk_low && s.own_alarms().all(|kind| kind != AlarmKind::NoSpace) {
-            response.alarms.push("DISK_LOW".to_owned());
-        }
+        response.alarms.extend(s.disk_low.then(|| "DISK_LOW".to_owned()));
         quorate_admin::report_store(s, usage, &mut response);
         self.admin.report(&mut response);
         response

@@ -198,7 +198,14 @@ fn alarm(status: &StatusResponse, alarm: &str) -> Finding {
         "CORRUPT" => finding(&codes::MASTER_DAMAGED, &format!("needs repair (CORRUPT): {damage}"))
             .with_remedy(""),
         "NOSPACE" => {
-            finding(&codes::STORE_FULL, "is out of space (NOSPACE), so nothing new can be stored")
+            let text = "is out of space (NOSPACE), so nothing new can be stored";
+            let full = finding(&codes::STORE_FULL, text);
+            // A larger quota does not help then.
+            if has_alarm(status, "DISK_LOW") {
+                full.with_remedy("free disk space on its machine")
+            } else {
+                full
+            }
         }
         "DISK_STALLED" => finding(
             &codes::DISK_STALLED,

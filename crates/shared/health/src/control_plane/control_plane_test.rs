@@ -87,6 +87,17 @@ fn each_alarm_is_one_finding() {
 }
 
 #[test]
+fn a_full_disk_is_not_blamed_on_the_quota() {
+    let mut seen = cluster(3);
+    status(&mut seen, 3).alarms.push("NOSPACE".into());
+    assert!(text(&seen).contains("--size-budget-mb"));
+    status(&mut seen, 3).alarms.push("DISK_LOW".into());
+    let (found, said) = (summary(&seen), text(&seen));
+    assert!(found.contains("StoreFull/m3") && found.contains("DiskNearlyFull/m3"), "{found}");
+    assert!(!said.contains("--size-budget-mb"), "{said}");
+}
+
+#[test]
 fn a_master_that_responds_but_does_not_serve_is_no_spare() {
     let spoilers: [fn(&mut Observations); 5] = [
         |it| probe(it, 3).read_error = "it lags".into(),
