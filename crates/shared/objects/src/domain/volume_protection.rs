@@ -128,7 +128,7 @@ pub fn stranded(
     let state = match node {
         Some(node) if crate::node::is_ready(node) => return None,
         Some(_) => "is not ready",
-        None => "was deleted",
+        None => "was deleted; to get the data back, join its machine again under that name",
     };
     let remedy = match record.backups.first() {
         None => "it has no known backup".to_owned(),

@@ -125,6 +125,7 @@ fn a_stranded_claim_points_to_its_backup() {
     let record = Record::copy_in(&saved);
     let gone = stranded(&saved, &record, "n1", None, at(NOW)).unwrap();
     assert!(gone.contains("was deleted") && gone.contains("restore -n shop db --node"), "{gone}");
+    assert!(gone.contains("join its machine again under that name; if that"), "{gone}");
     let down = stranded(&saved, &Record::default(), "n1", Some(&Node::default()), at(NOW));
     assert_eq!(down.unwrap(), "on node n1, which is not ready; it has no known backup");
     let ready =
