@@ -91,12 +91,18 @@ impl Installed {
         self.settings.get("CLUSTER")
     }
 
+    /// The client URLs of the masters that the cluster last named to its agent.
+    #[must_use]
+    pub fn heard_urls(&self) -> Vec<String> {
+        let heard = fs::read_to_string(self.machine.data_dir(Unit::Agent).join("masters"));
+        distinct(heard.unwrap_or_default().lines().map(str::to_owned))
+    }
+
     /// The client URLs of the masters that its agent has heard of, newest information first.
     #[must_use]
     pub fn agent_urls(&self) -> Vec<String> {
-        let heard = fs::read_to_string(self.machine.data_dir(Unit::Agent).join("masters"));
-        let (heard, initial) = (heard.unwrap_or_default(), self.settings.get("MASTERS"));
-        distinct(heard.lines().chain(initial.split(',')).map(str::to_owned))
+        let initial = self.settings.get("MASTERS");
+        distinct(self.heard_urls().into_iter().chain(initial.split(',').map(str::to_owned)))
     }
 
     /// The client URLs of all masters that this machine has heard of.

@@ -34,7 +34,10 @@ pub fn plan(installed: &Installed, cluster: Option<&ClusterFile>) -> Preflight {
     };
     let cidrs =
         [cidr("--pod-cidr", DEFAULT_POD_CIDR), cidr("--service-cidr", DEFAULT_SERVICE_CIDR)];
+    // The files that `init` and `join` wrote still list masters that have left since.
+    let heard = installed.heard_urls();
     let masters = match cluster {
+        _ if !heard.is_empty() => heard,
         Some(file) => file.masters.iter().map(|entry| entry.url.clone()).collect(),
         None => settings.get("MASTERS").split_terminator(',').map(str::to_owned).collect(),
     };

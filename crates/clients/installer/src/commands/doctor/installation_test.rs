@@ -18,6 +18,12 @@ fn the_settings_say_what_runs_here() {
     assert!(node.agent && !node.master && node.cidrs.is_empty(), "{node:?}");
     assert_eq!(node.masters, ["https://a:7001", "https://b:7001"]);
 
+    let agent = installed.machine.data_dir(Unit::Agent);
+    fs::create_dir_all(&agent).unwrap();
+    fs::write(agent.join("masters"), "https://c:7001\n").unwrap();
+    assert_eq!(plan(&installed, None).masters, ["https://c:7001"]);
+    fs::remove_dir_all(agent).unwrap();
+
     fs::create_dir(dir.path().join("pki")).unwrap();
     fs::write(dir.path().join("pki/master.crt"), "").unwrap();
     let master = plan(&load().unwrap(), Some(&ClusterFile::default()));
