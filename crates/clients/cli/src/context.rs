@@ -359,7 +359,10 @@ fn context_name(file: &ClusterFile) -> Option<&str> {
 }
 
 fn renewal(name: &str) -> String {
-    format!("save it again with `quorate setup` or `quorate context import {name} DIR`")
+    format!(
+        "save it again with `quorate setup`, or `quorate context import {name} DIR` with a new \
+         directory from `quorate user add`"
+    )
 }
 
 /// Nothing renews a context's certificate.
