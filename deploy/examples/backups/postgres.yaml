@@ -1,4 +1,6 @@
 # PostgreSQL, paused for the last pass of each backup. See docs/reference/database-backups.md.
+#
+#   DB_PASSWORD=... quorate compose -f postgres.yaml up
 name: postgres
 
 services:
