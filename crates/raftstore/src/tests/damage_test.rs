@@ -30,6 +30,14 @@ impl Cluster {
         fs::rename(saved, dir).unwrap();
     }
 
+    /// Crashes the three voters. The leader is the last, or the others would elect one and write.
+    async fn crash_voters(&mut self) {
+        let leader = self.leader().await.0;
+        for offset in 1..=3 {
+            self.crash((leader + offset) % 3).await;
+        }
+    }
+
     /// Restarts the members that ask for it, as a master does, until `check` holds.
     async fn supervise(&mut self, what: &str, check: impl Fn(&Self) -> bool) {
         until(what, async || {
@@ -207,9 +215,8 @@ async fn torn_tails_on_all_members_recover() {
         write(&cluster, 0, key).await;
         cluster.settled().await;
     }
-    let leader = cluster.leader().await.0;
-    for i in [1, 2, 3].map(|offset| (leader + offset) % 3) {
-        cluster.crash(i).await;
+    cluster.crash_voters().await;
+    for i in 0..3 {
         tear(&cluster.data_dir(i));
     }
     cluster.restart_all(0..3).await;
@@ -384,9 +391,7 @@ async fn voters_without_logs_copy_from_a_standby() {
     let mut cluster = standby_test::start(1).await;
     write(&cluster, 0, "acked").await;
     cluster.settled().await;
-    for i in 0..3 {
-        cluster.crash(i).await;
-    }
+    cluster.crash_voters().await;
     for i in [1, 2] {
         fs::remove_dir_all(cluster.data_dir(i).join("log")).unwrap();
         cluster.restart(i).await;
@@ -401,8 +406,8 @@ async fn rolled_back_voters_name_the_standby_and_rebuild_from_it() {
     let mut cluster = standby_test::start(1).await;
     cluster.settled().await;
     let older = |cluster: &Cluster, i: usize| cluster.dir.path().join(format!("older{i}"));
+    cluster.crash_voters().await;
     for i in 0..3 {
-        cluster.crash(i).await;
         copy(&cluster.data_dir(i), &older(&cluster, i));
     }
     cluster.restart_all(0..3).await;
