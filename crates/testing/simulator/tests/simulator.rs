@@ -49,6 +49,12 @@ fn clients_leave_a_master_without_a_leader() -> Result<()> {
     prints("run 900034", 0, &["stays cut off from the masters"])
 }
 
+/// In this seed, the master that is cut off has the highest leader priority.
+#[test]
+fn a_watch_leaves_the_preferred_master_without_a_leader() -> Result<()> {
+    prints("run 381760002 --zones --only", 0, &["m3 stays cut off from the masters"])
+}
+
 /// In this seed, a node restarts while its clock is behind.
 #[test]
 fn a_restarted_node_displaces_its_old_session() -> Result<()> {

@@ -84,6 +84,11 @@ pub struct Watch {
     next_master: usize,
     /// Masters that would have served, left once for those with a higher leader priority.
     skipped: Vec<usize>,
+    /// The revision at which the last stream was lost.
+    lost_at: Option<u64>,
+    /// The one before was lost there too. Priorities are then ignored: a master that is cut off from
+    /// the others still accepts watches, and may have the highest.
+    is_stuck: bool,
     backoff: Backoff,
 }
 
@@ -126,6 +131,8 @@ impl Client {
         Watch {
             next_master: self.pool.preferred(),
             skipped: Vec::new(),
+            lost_at: None,
+            is_stuck: false,
             problems: vec![None; self.pool.len()],
             client: self.clone(),
             request,
@@ -204,7 +211,8 @@ impl Watch {
                 let pool = &self.client.pool;
                 let index = self.next_master % pool.len();
                 pool.hints.record(index, response.metadata());
-                if pool.hints.above(index).is_some() && !self.skipped.contains(&index) {
+                let may_skip = !self.is_stuck && !self.skipped.contains(&index);
+                if may_skip && pool.hints.above(index).is_some() {
                     self.skipped.push(index);
                     self.next_master = index + 1;
                     return Ok(());
@@ -238,7 +246,9 @@ impl Watch {
             );
             return Err(ClientError::new(Code::OutOfRange, "Expired", text));
         }
-        tracing::debug!(%problem, revision = self.cursor.complete, "lost the watch stream");
+        let revision = self.cursor.complete;
+        self.is_stuck = self.lost_at.replace(revision) == Some(revision);
+        tracing::debug!(%problem, revision, "lost the watch stream");
         self.fail_over(true, false, problem).await
     }
 
