@@ -61,10 +61,11 @@ containers() {
 
 # Prints what m1's eth0 carries while a command runs; m1 needs tcpdump. A ping of another machine ends the
 # capture, so that the absence of a packet cannot be due to a capture that stopped early.
+# It leaves out the masters' ports and the registry's, because an image pull would overflow tcpdump's buffer.
 capture_during() { # capture_during OTHER_MACHINE COMMAND...
     on 1 rm -f capture capture.log || return
     on 1 systemd-run --quiet --collect --unit capture -p StandardOutput=file:/root/capture \
-        -p StandardError=file:/root/capture.log tcpdump -Z root -i eth0 -nlA --immediate-mode -B 32768 not tcp port '(7001 or 7101)' || return
+        -p StandardError=file:/root/capture.log tcpdump -Z root -i eth0 -nlA --immediate-mode -B 32768 not tcp port '(5000 or 7001 or 7101)' || return
     eventually on 1 grep -q 'listening on' capture.log || return
     "${@:2}" >&2 || return
     on 1 busybox ping -c 1 "192.0.2.$1" >/dev/null || return
