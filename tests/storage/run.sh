@@ -66,9 +66,17 @@ replicas_are_healed() {
     [ "$(grep -c '^Number of entries: 0$' <<<"$info")" = ${#nodes[@]} ]
 }
 
+# The journal has only GlusterFS's critical messages. A state dump shows who holds each lock.
+save_gluster_logs() { # save_gluster_logs MACHINE
+    on "$1" sh -c 'gluster volume status quorate; gluster volume status quorate clients; gluster volume statedump quorate
+        tail -n +1 /var/log/glusterfs/*.log /var/log/glusterfs/bricks/*.log /run/gluster/*.dump.*' &>"$out/m$1.gluster"
+}
+
 recovered() {
     eventually clients_agree && eventually everywhere is_mounted && eventually replicas_are_healed &&
-        eventually healthy
+        eventually healthy && return
+    everywhere save_gluster_logs
+    return 1
 }
 
 mount_instance() { on "$1" systemctl show --property InvocationID --value gluster-mount; } # mount_instance MACHINE
