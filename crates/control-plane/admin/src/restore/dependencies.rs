@@ -17,14 +17,16 @@ use super::merge::{RECLAIM_POLICY, is_deleting, is_same, set, text};
 use super::pods::has_ended;
 use super::protected::is_temporary;
 use super::scope::{self, ACCOUNTS, CLAIMS, JOBS, PODS, REPLICA_SETS, STATEFUL_SETS, VOLUMES};
+use super::selection::Selection;
 use super::workloads::is_finished;
 
 const SECRETS: &str = "secrets";
 /// Annotation of a token Secret.
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
-pub(super) fn keep(draft: &mut Draft<'_>) {
+pub(super) fn keep(draft: &mut Draft<'_>, selection: &Selection) {
     keep_bindings(draft);
+    keep_recreated_claims(draft, selection);
     keep_files_of_releases(draft);
     let mut at_risk = Vec::new();
     for resource in ["configmaps", SECRETS, ACCOUNTS, CLAIMS] {
@@ -75,6 +77,27 @@ fn keep_bindings(draft: &mut Draft<'_>) {
             annotate(&mut saved, name, now["metadata"]["annotations"][name].clone());
         }
         draft.put(&key, &with_identity(saved, &now, &["spec", "status"]));
+    }
+}
+
+/// A recreated PVC does not trade its data for a PV that was deleted, and would return empty.
+fn keep_recreated_claims(draft: &mut Draft<'_>, selection: &Selection) {
+    for key in draft.changed(CLAIMS) {
+        let Some((saved, now)) = draft.get(&key).zip(draft.now(&key)) else { continue };
+        let has_data = |claim: &Value| {
+            volume_of(claim).is_some_and(|volume| draft.current.contains_key(&volume))
+        };
+        if !is_same(Some(&saved), Some(&now))
+            && !selection.names(&key)
+            && !is_deleting(&now)
+            && has_data(&now)
+            && !has_data(&saved)
+        {
+            keep_alive(draft, &key);
+            let text = "PVCs that were recreated stay on their present PV, because the earlier one \
+                        is gone; `quorate volume restore` brings back data from a backup";
+            draft.warn(text, &key);
+        }
     }
 }
 

@@ -57,15 +57,35 @@ async fn a_running_pod_keeps_its_recreated_volume_and_service_account() {
     cluster.put("secrets/a/token", token("sa")).await;
     put_claim(&cluster, "a/data", "c", "old").await;
     let file = cluster.save();
-    cluster.delete_all(["persistentvolumes/old", "secrets/a/token"]).await;
+    cluster.delete("secrets/a/token").await;
     cluster.put("serviceaccounts/a/web", object("sa2")).await;
     put_claim(&cluster, "a/data", "c2", "new").await;
     cluster.put("pods/a/web-0", pod_with("p", "w", json!([mount()]))).await;
 
     let response = cluster.restore(&file).await.unwrap();
-    assert_eq!(changed(&response), [SECRETS]);
+    assert_eq!(cluster.get("persistentvolumeclaims/a/data").await["spec"]["volumeName"], "new");
     assert_eq!(cluster.get("secrets/a/token").await, token("sa2"));
-    assert_warns(&response, "stay on their present PV", "a/data");
+    assert_warns(&response, "because pods use them", "a/data");
+}
+
+#[tokio::test]
+async fn a_recreated_claim_returns_to_a_deleted_volume_only_by_name() {
+    let cluster = Cluster::new().await;
+    let path = "persistentvolumeclaims/a/data";
+    put_claim(&cluster, "a/data", "c", "old").await;
+    let file = cluster.save();
+    cluster.delete("persistentvolumes/old").await;
+    put_claim(&cluster, "a/data", "c2", "new").await;
+
+    for selection in [Selection::Cluster, Selection::Namespace("a".into())] {
+        let response = cluster.restore_only(&file, selection).await.unwrap();
+        assert!(response.resources.is_empty(), "{:?}", changed(&response));
+        assert_warns(&response, "the earlier one is gone", "a/data");
+    }
+
+    cluster.restore_only(&file, objects(&[path])).await.unwrap();
+    assert_eq!(cluster.get(path).await["spec"]["volumeName"], "old");
+    assert_eq!(cluster.get("persistentvolumes/new").await["spec"][RECLAIM_POLICY], "Retain");
 }
 
 #[tokio::test]

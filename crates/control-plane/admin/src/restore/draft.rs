@@ -61,7 +61,7 @@ impl<'a> Draft<'a> {
         protected::keep_objects(&mut draft, selection);
         workloads::roll_back(&mut draft);
         services::roll_back(&mut draft);
-        dependencies::keep(&mut draft);
+        dependencies::keep(&mut draft, selection);
         identities::keep(&mut draft);
         draft.relink_owners();
         if is_partial {
