@@ -66,6 +66,14 @@ replicas_are_healed() {
     [ "$(grep -c '^Number of entries: 0$' <<<"$info")" = ${#nodes[@]} ]
 }
 
+# Each machine has two: its mount and its self-heal daemon. `heal info` connects by itself, and does not show that.
+gluster_clients_are_connected() {
+    local status
+    status=$(on 1 gluster volume status quorate clients)
+    echo "$status"
+    [ "$(grep -cx "Clients connected : $((2 * ${#nodes[@]}))" <<<"$status")" = ${#nodes[@]} ]
+}
+
 # The journal has only GlusterFS's critical messages. A state dump shows who holds each lock.
 save_gluster_logs() { # save_gluster_logs MACHINE
     on "$1" sh -c 'gluster volume status quorate; gluster volume status quorate clients; gluster volume statedump quorate
@@ -74,7 +82,7 @@ save_gluster_logs() { # save_gluster_logs MACHINE
 
 recovered() {
     eventually clients_agree && eventually everywhere is_mounted && eventually replicas_are_healed &&
-        eventually healthy && return
+        eventually gluster_clients_are_connected && eventually healthy && return
     everywhere save_gluster_logs
     return 1
 }
