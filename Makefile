@@ -37,7 +37,7 @@ demo: deps ## Three masters, two nodes, a web application; kills the leader, the
 	    $(CARGO) build --workspace --bin quorate --bin quorate-demo $(UNOPTIMIZED)
 	$(BIN)/quorate-demo
 
-test: deps ## All tests; those of real processes last
+test: deps ## The tests that CI runs; those of real processes last
 	$(MAKE) --no-print-directory -j2 test-binaries clients
 	$(MAKE) --no-print-directory unit simulate e2e
 

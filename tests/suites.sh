@@ -26,7 +26,7 @@ RELEASED=b6d30a3
 MIGRATED=1b057ef
 
 OWN_BUILD="advisories cargo-install dist fuzz nft packaging simulate-damage simulate-zones"
-OWN_MACHINES="$OWN_BUILD arm64 cgroup2 chaos chaos-encrypted guards instructions operations slow tutorial unnoticed"
+OWN_MACHINES="$OWN_BUILD apps arm64 cgroup2 chaos chaos-encrypted guards instructions operations slow tutorial unnoticed"
 
 # A part is a suite with its arguments, after any variables. `PACKAGE=` marks those that need fault injection.
 PACKAGE_PARTS=(
@@ -38,7 +38,7 @@ RELEASE_PARTS=(
     lab systemd "SYSTEM=debian-12 systemd" sandbox "SYSTEM=debian-12 sandbox" hosts "SYSTEM=debian-13-docker-26 hosts" "SYSTEM=debian-12 hosts" cgroup2 tutorial
     recovery upgrade migration upgrade-apply reboot "releases adoption team failures data kills" "PACKAGE= releases steps" failover unnoticed recipes
     week standbys zones small-third year drills storage conformance chaos "PACKAGE= chaos clocks random" chaos-encrypted outages
-    network-faults nft guards "PACKAGE= operations" "PACKAGE= slow" simulate-damage simulate-zones fuzz packaging dist arm64
+    apps network-faults nft guards "PACKAGE= operations" "PACKAGE= slow" simulate-damage simulate-zones fuzz packaging dist arm64
     instructions cargo-install advisories
 )
 
@@ -83,6 +83,7 @@ suite_year() { on_package tests/redundancy/run.sh year; }
 suite_drills() { on_package tests/drills/run.sh "$@"; }
 suite_storage() { on_package tests/storage/run.sh "$@"; }
 suite_conformance() { on_package tests/conformance/run.sh "$@"; }
+suite_apps() { use_package; e2e --run-ignored only apps::compose_ api::dashboard_ network::ingress; }
 suite_unnoticed() { ignored masters::unnoticed:: chaos::ordinary_clients; }
 suite_guards() { ignored api::guards:: api::flood::; }
 suite_network-faults() { ignored network::network_faults::; }
@@ -146,7 +147,7 @@ suite_migration() {
 }
 
 suite_slow() {
-    ignored the_ansible_role the_puppet_module chaos::power_cuts chaos::service_flows chaos::daemons_that_die \
+    ignored install::operations:: chaos::power_cuts chaos::service_flows chaos::daemons_that_die \
         chaos::a_deaf_leader chaos::empty_and_older_disks chaos::fault_injection:: network::stale_routes api::oidc::glewlwyd::
     deploy/cargo.sh nextest run --workspace --test simulator --run-ignored only --no-capture
 }

@@ -44,6 +44,7 @@ fn a_master_whose_addition_was_lost_is_added_again() -> Result<()> {
 
 /// Seed 800038 has found a watch that stayed on a master without a leader, and 900034 a writer.
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 fn clients_leave_a_master_without_a_leader() -> Result<()> {
     simulator("run 800038", 0)?;
     prints("run 900034", 0, &["stays cut off from the masters"])
@@ -51,6 +52,7 @@ fn clients_leave_a_master_without_a_leader() -> Result<()> {
 
 /// In this seed, the master that is cut off has the highest leader priority.
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 fn a_watch_leaves_the_preferred_master_without_a_leader() -> Result<()> {
     prints("run 381760002 --zones --only", 0, &["m3 stays cut off from the masters"])
 }
@@ -62,12 +64,14 @@ fn a_restarted_node_displaces_its_old_session() -> Result<()> {
 }
 
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 fn damaged_masters_repair_themselves() -> Result<()> {
     let campaign = "campaign --damage-only --from 1 --jobs 1 --damages 1 --shrink-runs 0";
     prints(campaign, 0, &["1 seeds", "25 damages"])
 }
 
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 fn lasting_faults_and_latent_damage_are_named() -> Result<()> {
     let parts = [
         "LatentDamage(",
@@ -81,6 +85,7 @@ fn lasting_faults_and_latent_damage_are_named() -> Result<()> {
 
 /// An odd seed loses the leader's zone before its other faults.
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 fn a_cluster_survives_a_zone() -> Result<()> {
     let text = simulator("run 1 --zones --only 0-15", 0)?;
     ensure!(text.contains("loses power"), "{text}");

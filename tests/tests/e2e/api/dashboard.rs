@@ -15,15 +15,13 @@ use tokio::process::Command;
 /// The exit code of pytest when it has selected no test.
 const NO_TESTS: i32 = 5;
 
+// Several cases, because a busy machine needs more than the time limit of one.
 pub(super) fn cases() -> Vec<Case> {
-    // Several cases, because a busy machine needs more than the time limit of one.
-    cases![
-        logs_and_terminal_work,
-        faults_are_explained,
-        projects_are_shown,
-        the_same_codes_are_shown_everywhere,
-        the_other_pages_work
-    ]
+    cases![the_same_codes_are_shown_everywhere, the_other_pages_work]
+}
+
+pub(super) fn workload_cases() -> Vec<Case> {
+    cases![logs_and_terminal_work, faults_are_explained, projects_are_shown]
 }
 
 async fn logs_and_terminal_work(cluster: &TestCluster) -> Result<()> {

@@ -55,6 +55,12 @@ fn dashboard() -> Result<()> {
 }
 
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=apps`"]
+fn dashboard_workloads() -> Result<()> {
+    suite::run(Options::default(), [dashboard::workload_cases()])
+}
+
+#[test]
 fn etcd() -> Result<()> {
     suite::run(Options { nodes: 0, insecure: true, ..Options::default() }, [etcd::cases()])
 }

@@ -21,11 +21,17 @@ fn application() -> Result<()> {
 
 #[test]
 fn compose() -> Result<()> {
-    // In this order: the first expects to find no PersistentVolume, and the second retains one.
-    suite::run(Options::default(), [compose::cases(), compose_data::cases()])
+    suite::run(Options::default(), [compose::cases()])
 }
 
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=apps`"]
+fn compose_data() -> Result<()> {
+    suite::run(Options::default(), [compose_data::cases()])
+}
+
+#[test]
+#[ignore = "takes minutes: run `make suite NAME=apps`"]
 fn compose_commands() -> Result<()> {
     suite::run(Options::default(), [compose_commands::cases(), compose_images::cases()])
 }

@@ -31,6 +31,7 @@ fn dns_and_overlay() -> Result<()> {
 }
 
 #[test]
+#[ignore = "takes minutes: run `make suite NAME=apps`"]
 fn ingress() -> Result<()> {
     // Installed, because Traefik reaches the API over TLS, as its ServiceAccount.
     suite::run(

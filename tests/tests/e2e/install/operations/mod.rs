@@ -34,6 +34,7 @@ async fn start_lab() -> Result<Lab> {
 }
 
 #[tokio::test]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 async fn the_manual_works_as_written() -> Result<()> {
     let lab = Box::pin(start_lab()).await?;
     let result = Box::pin(walk::run(&lab)).await;
