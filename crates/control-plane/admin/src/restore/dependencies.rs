@@ -26,7 +26,6 @@ const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 pub(super) fn keep(draft: &mut Draft<'_>, selection: &Selection) {
     keep_bindings(draft);
-    keep_recreated_claims(draft, selection);
     keep_files_of_releases(draft);
     let mut at_risk = Vec::new();
     for resource in ["configmaps", SECRETS, ACCOUNTS, CLAIMS] {
@@ -38,6 +37,7 @@ pub(super) fn keep(draft: &mut Draft<'_>, selection: &Selection) {
     for key in at_risk.iter().filter(|key| in_use.contains(*key)) {
         keep_in_use(draft, key);
     }
+    keep_recreated_claims(draft, selection, &in_use);
     skip_unclaimed_volumes(draft);
     retain_on_scale_down(draft);
 }
@@ -80,24 +80,30 @@ fn keep_bindings(draft: &mut Draft<'_>) {
     }
 }
 
-/// A recreated PVC does not trade its data for a PV that was deleted, and would return empty.
-fn keep_recreated_claims(draft: &mut Draft<'_>, selection: &Selection) {
+/// A recreated PVC does not leave its pods, nor trade its data for a deleted PV, which would return
+/// empty.
+fn keep_recreated_claims(draft: &mut Draft<'_>, selection: &Selection, in_use: &BTreeSet<Bytes>) {
     for key in draft.changed(CLAIMS) {
         let Some((saved, now)) = draft.get(&key).zip(draft.now(&key)) else { continue };
-        let has_data = |claim: &Value| {
-            volume_of(claim).is_some_and(|volume| draft.current.contains_key(&volume))
-        };
-        if !is_same(Some(&saved), Some(&now))
-            && !selection.names(&key)
-            && !is_deleting(&now)
-            && has_data(&now)
-            && !has_data(&saved)
-        {
-            keep_alive(draft, &key);
-            let text = "PVCs that were recreated stay on their present PV, because the earlier one \
-                        is gone; `quorate volume restore` brings back data from a backup";
-            draft.warn(text, &key);
+        if is_same(Some(&saved), Some(&now)) {
+            continue;
         }
+        let [had_data, has_data] = [&saved, &now]
+            .map(|claim| volume_of(claim).is_some_and(|pv| draft.current.contains_key(&pv)));
+        let text = if has_data && !had_data && !selection.names(&key) && !is_deleting(&now) {
+            keep_alive(draft, &key);
+            "PVCs that were recreated stay on their present PV, because the earlier one is gone"
+        } else if in_use.contains(&key) {
+            keep_alive(draft, &key);
+            "PVCs that were recreated stay on their present PV, because pods use them; to return \
+             to the earlier PV, stop those pods and restore again"
+        } else if has_data && volume_of(&saved) != volume_of(&now) {
+            "PVCs that were recreated return to their earlier PV; their newest data stays in a \
+             released PV"
+        } else {
+            continue;
+        };
+        draft.warn(text, &key);
     }
 }
 
@@ -111,12 +117,6 @@ fn keep_in_use(draft: &mut Draft<'_>, key: &Bytes) {
             draft.warn(text, key);
         }
         (Some(saved), _) if is_same(Some(&saved), Some(&now)) => {}
-        (Some(_), CLAIMS) => {
-            keep_alive(draft, key);
-            let text = "PVCs that were recreated stay on their present PV, because pods use them; \
-                        to return to the earlier PV, stop those pods and restore again";
-            draft.warn(text, key);
-        }
         (Some(saved), ACCOUNTS) => keep_account(draft, key, saved, &now),
         _ => {}
     }

@@ -83,7 +83,8 @@ async fn a_recreated_claim_returns_to_a_deleted_volume_only_by_name() {
         assert_warns(&response, "the earlier one is gone", "a/data");
     }
 
-    cluster.restore_only(&file, objects(&[path])).await.unwrap();
+    let response = cluster.restore_only(&file, objects(&[path])).await.unwrap();
+    assert_warns(&response, "newest data stays in a released PV", "a/data");
     assert_eq!(cluster.get(path).await["spec"]["volumeName"], "old");
     assert_eq!(cluster.get("persistentvolumes/new").await["spec"][RECLAIM_POLICY], "Retain");
 }
