@@ -1,6 +1,7 @@
 //! Instruction counts: three masters under callgrind, which a busy machine changes little.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::{Signal, kill};
@@ -15,6 +16,9 @@ const VALGRIND: [&str; 3] = ["--tool=callgrind", "--instr-atstart=no", "--fair-s
 /// The masters are slowed down so much that the default timeouts would cause elections.
 const TIMEOUTS: [&str; 3] =
     ["--heartbeat-ms=1000", "--election-ms=10000", "--node-grace-seconds=60"];
+/// Several periods of the masters' timers.
+const IDLE_TIME: Duration = Duration::from_secs(30);
+const ROLES: [&str; 3] = ["leader", "follower-1", "follower-2"];
 
 /// Controls the counting in the masters of one cluster.
 #[derive(Debug)]
@@ -23,6 +27,8 @@ pub struct Counter {
     dumps: PathBuf,
     /// How many dumps each master has written.
     dumped: usize,
+    /// Each role's instructions per second without requests, in millions. Empty until the first count.
+    idle: Vec<f64>,
 }
 
 impl Counter {
@@ -42,7 +48,7 @@ impl Counter {
             cluster.remember_command(&master.name, line);
             cluster.start_with(&master.name, Path::new("valgrind"))?;
         }
-        let counter = Self { pids: masters::pids(&cluster)?, dumps, dumped: 0 };
+        let counter = Self { pids: masters::pids(&cluster)?, dumps, dumped: 0, idle: Vec::new() };
         cluster.wait_ready().await?;
         Ok((cluster, counter))
     }
@@ -52,33 +58,64 @@ impl Counter {
         self.send("instrumentation on").await
     }
 
-    /// Counts the instructions of each master during `work`, in millions, with the leader first. `leader` is its
+    /// Counts the instructions that `work` costs each master, in millions, with the leader first. `leader` is its
     /// position in the cluster file. Leaves the profiles in `dir`, under the names that it returns.
+    ///
+    /// What idle masters execute in the same time is subtracted, because a slower machine runs more timers per request.
     pub async fn count(
         &mut self,
         leader: usize,
         dir: &Path,
         work: impl Future<Output = Result<()>>,
     ) -> Result<Vec<(&'static str, f64)>> {
+        if self.idle.is_empty() {
+            let rest = async {
+                tokio::time::sleep(IDLE_TIME).await;
+                Ok(())
+            };
+            let (totals, seconds) = self.profile(leader, &dir.join("idle"), rest).await?;
+            self.idle = totals.iter().map(|total| total / seconds).collect();
+        }
+        let (totals, seconds) = self.profile(leader, dir, work).await?;
+        let costs = totals.iter().zip(&self.idle).map(|(total, idle)| total - idle * seconds);
+        let mut counts: Vec<_> = ROLES.into_iter().zip(costs).collect();
+        counts.push(("three masters", counts.iter().map(|(_, count)| count).sum()));
+        Ok(counts)
+    }
+
+    /// The instructions per second of all idle masters, in millions, as the first [`Self::count`] measured them.
+    pub fn idle_rate(&self) -> f64 {
+        self.idle.iter().sum()
+    }
+
+    /// Returns all instructions of each role during `work`, in millions, and the seconds that it took.
+    async fn profile(
+        &mut self,
+        leader: usize,
+        dir: &Path,
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<(Vec<f64>, f64)> {
         std::fs::create_dir_all(dir)
             .with_context(|| format!("failed to create {}", dir.display()))?;
+        // Both times are taken before a command, so the commands' delays cancel out.
+        let start = Instant::now();
         self.send("zero").await?;
         work.await?;
+        let seconds = start.elapsed().as_secs_f64();
         self.send("dump").await?;
         self.dumped += 1;
         let mut pids = self.pids.clone();
         pids.swap(0, leader);
-        let mut counts = Vec::new();
-        for (pid, role) in pids.iter().zip(["leader", "follower-1", "follower-2"]) {
+        let mut totals = Vec::new();
+        for (pid, role) in pids.iter().zip(ROLES) {
             let text = std::fs::read_to_string(self.dumps.join(format!("{pid}.{}", self.dumped)));
             let text = text.context("failed to read callgrind's profile")?;
             std::fs::write(dir.join(role), &text)?;
             let total = text.lines().find_map(|line| line.strip_prefix("totals:"));
             let total: f64 = total.context("the profile has no total")?.trim().parse()?;
-            counts.push((role, total / 1e6));
+            totals.push(total / 1e6);
         }
-        counts.push(("three masters", counts.iter().map(|(_, count)| count).sum()));
-        Ok(counts)
+        Ok((totals, seconds))
     }
 
     /// Sends a monitor command to each master's callgrind, and waits until it is done.

@@ -48,6 +48,12 @@ pub async fn measure(
             report.add(kind, &name, "thousand", count * 1e3 / OPERATIONS as f64);
         }
     }
+    report.add(
+        kind,
+        "idle: instructions per second, three masters",
+        "million",
+        counter.idle_rate(),
+    );
     Ok(())
 }
 
