@@ -16,8 +16,9 @@ const VALGRIND: [&str; 3] = ["--tool=callgrind", "--instr-atstart=no", "--fair-s
 /// The masters are slowed down so much that the default timeouts would cause elections.
 const TIMEOUTS: [&str; 3] =
     ["--heartbeat-ms=1000", "--election-ms=10000", "--node-grace-seconds=60"];
-/// Several periods of the masters' timers.
-const IDLE_TIME: Duration = Duration::from_secs(30);
+/// A multiple of the periods of the masters' timers.
+const IDLE_WINDOW: Duration = Duration::from_secs(10);
+const IDLE_WINDOWS: usize = 4;
 const ROLES: [&str; 3] = ["leader", "follower-1", "follower-2"];
 
 /// Controls the counting in the masters of one cluster.
@@ -69,12 +70,7 @@ impl Counter {
         work: impl Future<Output = Result<()>>,
     ) -> Result<Vec<(&'static str, f64)>> {
         if self.idle.is_empty() {
-            let rest = async {
-                tokio::time::sleep(IDLE_TIME).await;
-                Ok(())
-            };
-            let (totals, seconds) = self.profile(leader, &dir.join("idle"), rest).await?;
-            self.idle = totals.iter().map(|total| total / seconds).collect();
+            self.idle = self.measure_idle(leader, &dir.join("idle")).await?;
         }
         let (totals, seconds) = self.profile(leader, dir, work).await?;
         let costs = totals.iter().zip(&self.idle).map(|(total, idle)| total - idle * seconds);
@@ -86,6 +82,22 @@ impl Counter {
     /// The instructions per second of all idle masters, in millions, as the first [`Self::count`] measured them.
     pub fn idle_rate(&self) -> f64 {
         self.idle.iter().sum()
+    }
+
+    /// Takes each role's quietest window: after the warm-up, the masters replace connections that timed out in it.
+    async fn measure_idle(&mut self, leader: usize, dir: &Path) -> Result<Vec<f64>> {
+        let mut rates = vec![f64::INFINITY; ROLES.len()];
+        for _ in 0..IDLE_WINDOWS {
+            let rest = async {
+                tokio::time::sleep(IDLE_WINDOW).await;
+                Ok(())
+            };
+            let (totals, seconds) = self.profile(leader, dir, rest).await?;
+            for (rate, total) in rates.iter_mut().zip(totals) {
+                *rate = rate.min(total / seconds);
+            }
+        }
+        Ok(rates)
     }
 
     /// Returns all instructions of each role during `work`, in millions, and the seconds that it took.
