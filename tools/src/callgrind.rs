@@ -16,6 +16,8 @@ const VALGRIND: [&str; 3] = ["--tool=callgrind", "--instr-atstart=no", "--fair-s
 /// The masters are slowed down so much that the default timeouts would cause elections.
 const TIMEOUTS: [&str; 3] =
     ["--heartbeat-ms=1000", "--election-ms=10000", "--node-grace-seconds=60"];
+/// While valgrind translates their code, the masters can be without a leader for over a minute.
+pub const WARM_UP_TIMEOUT: Duration = Duration::from_secs(300);
 /// A multiple of the periods of the masters' timers.
 const IDLE_WINDOW: Duration = Duration::from_secs(10);
 const IDLE_WINDOWS: usize = 4;

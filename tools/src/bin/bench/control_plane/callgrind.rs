@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow};
-use quorate_tools::callgrind::Counter;
+use quorate_tools::callgrind::{Counter, WARM_UP_TIMEOUT};
 
 use super::interface::{ControlPlane as _, Stage};
 use super::quorate::Quorate;
@@ -22,7 +22,7 @@ pub async fn measure(
     let profile = async {
         plane.add_nodes(args.nodes.get()).await?;
         counter.instrument().await?;
-        load::warm_up(&plane).await?;
+        load::warm_up(&plane, WARM_UP_TIMEOUT).await?;
         let work = async {
             let start = Instant::now();
             load::create_pods(&plane, pods, args.clients.get()).await?;

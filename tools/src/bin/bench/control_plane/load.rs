@@ -13,7 +13,7 @@ use super::interface::{ControlPlane, Master, PHASE_TIMEOUT, PodApi as _, Stage};
 use super::poll;
 
 /// How long a failing creation is repeated, and a pod of the warm-up may wait for a node.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const LONE_PODS: usize = 15;
 
 /// Calls `create` for each number below `count`, from `clients` clients that are spread over the
@@ -46,13 +46,13 @@ pub async fn create_pods<P: ControlPlane>(plane: &P, pods: usize, clients: usize
 }
 
 /// Schedules one pod through each master, which shows that the scheduler is ready.
-pub async fn warm_up<P: ControlPlane>(plane: &P) -> Result<()> {
+pub async fn warm_up<P: ControlPlane>(plane: &P, timeout: Duration) -> Result<()> {
     let schedule = async |(number, master): (usize, &Master)| {
         let name = format!("warm-up-{number}");
         let create = async || P::Pods::create(&master.api, &name).await;
-        wait_for("the first pod is created", RETRY_TIMEOUT, create).await?;
+        wait_for("the first pod is created", timeout, create).await?;
         let is_bound = async || P::Pods::is_bound(&master.api, &name).await;
-        poll::until("the first pod is bound", Instant::now(), RETRY_TIMEOUT, is_bound).await
+        poll::until("the first pod is bound", Instant::now(), timeout, is_bound).await
     };
     try_join_all(plane.masters().iter().enumerate().map(schedule)).await.map(drop)
 }

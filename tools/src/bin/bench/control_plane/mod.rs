@@ -182,7 +182,7 @@ async fn measure<P: ControlPlane>(
     let masters = Processes(plane.masters().iter().flat_map(|m| m.pids.clone()).collect());
     record_memory(&masters, "idle", record).await?;
     plane.add_nodes(args.nodes.get()).await?;
-    load::warm_up(plane).await?;
+    load::warm_up(plane, load::RETRY_TIMEOUT).await?;
     record_memory(&masters, "with nodes", record).await?;
 
     let pods = args.pods.get();

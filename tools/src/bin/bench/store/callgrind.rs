@@ -1,12 +1,11 @@
 //! The masters' instructions per operation of one client, which uses the leader.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum as _;
 use quorate_testkit::wait_for;
-use quorate_tools::callgrind::Counter;
+use quorate_tools::callgrind::{Counter, WARM_UP_TIMEOUT};
 use quorate_tools::masters;
 
 use super::client::Server;
@@ -16,7 +15,6 @@ use super::servers::System;
 use super::workload::{self, Workload};
 
 const WARM_UP_OPERATIONS: u64 = 100;
-const WARM_UP_TIMEOUT: Duration = Duration::from_secs(300);
 const OPERATIONS: u64 = 1_000;
 
 /// Leaves the profiles in a directory for each load, below `dir`.
