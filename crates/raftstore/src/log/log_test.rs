@@ -184,6 +184,30 @@ async fn mid_wal_corruption_is_damage() {
     assert!(verify(copy.path()).unwrap_err().to_string().contains("Corruption"));
 }
 
+#[tokio::test]
+async fn corruption_of_removed_entries_is_damage() {
+    for is_purge in [true, false] {
+        let (dir, mut log, writer) = fresh();
+        append(&mut log, (0..200).map(|i| entry(1, i))).await;
+        log.shared.db.flush().unwrap();
+        let table = log.shared.db.live_files().unwrap().remove(0).name;
+        match is_purge {
+            true => log.purge(log_id(1, 198)).await.unwrap(),
+            false => log.truncate_after(Some(log_id(1, 0))).await.unwrap(),
+        }
+        close((log, writer));
+        verify(dir.path()).unwrap();
+
+        let table = dir.path().join("log").join(table.trim_start_matches('/'));
+        let mut bytes = std::fs::read(&table).unwrap();
+        let among_entries = bytes.len() / 3;
+        bytes[among_entries] ^= 1;
+        std::fs::write(&table, bytes).unwrap();
+        let error = verify(dir.path()).unwrap_err().to_string();
+        assert!(error.contains("checksum mismatch"), "{error}");
+    }
+}
+
 fn verify(dir: &Path) -> io::Result<StoredLog> {
     StoredLog::verify(&dir.join("log"), &mut drop)
 }

@@ -122,6 +122,7 @@ impl StoredLog {
             let db = open_read_only(directory, extent)?;
             log = Self::load(&db)?;
             check_contiguous(&db, log.purged, pace)?;
+            check_blocks(&db, pace)?;
         }
         if let Some(synced) = log.expected(extent).certain.filter(|id| Some(*id) > log.last) {
             let (last, synced) = (log.last.map_or(0, |id| id.index), synced.index);
@@ -193,6 +194,19 @@ fn check_contiguous(db: &DB, purged: Option<LogId>, pace: &mut dyn FnMut(usize))
             return Err(io::Error::other(format!("entry {index} is missing")));
         }
         pace(value.len());
+    }
+    Ok(())
+}
+
+/// Reads purged and truncated entries too. Other reads skip their blocks, but a compaction does
+/// not, and after it has failed RocksDB refuses all writes.
+fn check_blocks(db: &DB, pace: &mut dyn FnMut(usize)) -> io::Result<()> {
+    let mut options = ReadOptions::default();
+    options.fill_cache(false);
+    #[expect(deprecated, reason = "the crate does not wrap RocksDB's VerifyChecksum")]
+    options.set_ignore_range_deletions(true);
+    for item in db.iterator_opt(IteratorMode::Start, options) {
+        pace(item.map_err(io::Error::other)?.1.len());
     }
     Ok(())
 }
